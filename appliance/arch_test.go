@@ -76,7 +76,7 @@ cluster/meta/internal/uuid    > cluster/meta/change
 cluster/meta/logins       > cluster/meta/change, cluster/meta/metapb, placement
 cluster/meta/layout       > cluster/meta/change, cluster/meta/metapb, placement, cluster/times
 cluster/meta/disks        > cluster/meta/change, cluster/meta/metapb, placement, cluster/meta/layout, cluster/meta/logins
-cluster/meta/exports      > cluster/meta/change, cluster/meta/metapb, placement, cluster/meta/disks
+cluster/meta/exports      > cluster/meta/change, cluster/meta/metapb, placement, cluster/meta/disks, cluster/grant
 cluster/meta/plans        > cluster/meta/change, cluster/meta/metapb, placement, cluster/meta/disks
 cluster/meta              > cluster/meta/change, cluster/meta/metapb, placement, cluster/meta/layout, cluster/meta/logins
                           > cluster/meta/disks, cluster/meta/exports, cluster/meta/plans

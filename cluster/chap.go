@@ -38,8 +38,16 @@ func (x *Targets) DecryptCHAP(target string, c exports.CHAP) (grant.Account, err
 	return x.DecryptCHAPUser(target, exports.CHAPUser{CHAP: c})
 }
 
-// DecryptCHAPUser returns the account of one initiator or group.
+// DecryptCHAPUser returns the account of one initiator or group. In place of a secret that a host has replaced, it returns the present one.
 func (x *Targets) DecryptCHAPUser(target string, u exports.CHAPUser) (grant.Account, error) {
+	a, err := x.decryptAccount(target, u)
+	if err != nil {
+		return a, err
+	}
+	return x.renewed(x.State(), u.Who, a)
+}
+
+func (x *Targets) decryptAccount(target string, u exports.CHAPUser) (grant.Account, error) {
 	if !u.Enabled() {
 		return grant.Account{}, nil
 	}

@@ -38,6 +38,8 @@ type DiskSpec struct {
 	// Classes is ignored for a clone. If it is nil, a copy has the classes of its source, and a blank disk has State.DefaultClass.
 	Classes *placement.Classes
 
+	TargetExists bool // Target is not created if it is missing
+
 	// FromDisk and FromSnapshot name the snapshot to clone, which then determines Size, BlockSize and Scheme.
 	FromDisk, FromSnapshot string
 
@@ -77,7 +79,8 @@ func (n *Node) CreateDisk(ctx context.Context, spec DiskSpec) (*disks.Disk, erro
 	cmd := &metapb.CreateDisk{Id: id[:], Name: spec.Name, Size: spec.Size, BlockSize: uint32(spec.BlockSize), WriteBack: spec.WriteBack,
 		ReadOnly: spec.ReadOnly, CreatedUnix: n.env.Wall().Unix(), Target: spec.Target, AutoLun: spec.LUN == nil,
 		Scheme: spec.Scheme, Links: n.State().NewLinks(), Home: uint32(spec.Home), Sender: spec.Sender,
-		FromDisk: spec.FromDisk, FromSnapshot: spec.FromSnapshot, Acl: spec.ACL, Replica: spec.Replica, Copy: spec.Copy, Replaces: spec.Replaces}
+		TargetExists: spec.TargetExists,
+		FromDisk:     spec.FromDisk, FromSnapshot: spec.FromSnapshot, Acl: spec.ACL, Replica: spec.Replica, Copy: spec.Copy, Replaces: spec.Replaces}
 	cmd.Labels = spec.Labels
 	if n.State().Supports(change.Pools) {
 		cmd.PerBrick = layout.LinksPerBrick

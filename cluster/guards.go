@@ -27,7 +27,7 @@ const storedOwner = "guard"
 // own targets do.
 func (x *Targets) GuardOf(s *meta.State, d *disks.Disk) (g *grant.Rules, skipped []string, err error) {
 	for _, stored := range s.Guards(d.ID) {
-		next, err := x.decryptGuard(stored)
+		next, err := x.Inheritable(stored)
 		switch {
 		case err != nil:
 			return nil, nil, err
@@ -42,6 +42,9 @@ func (x *Targets) GuardOf(s *meta.State, d *disks.Disk) (g *grant.Rules, skipped
 			g.Initiators = slices.Compact(slices.Sorted(slices.Values(slices.Concat(g.Initiators, next.Initiators))))
 		}
 	}
+	if g != nil && len(s.Exports(d.ID)) == 0 {
+		x.renewStale(s, g)
+	}
 	if g == nil && (d.Replica || disks.IsPart(d.Name)) {
 		g = &grant.Rules{Closed: true}
 	}
@@ -55,11 +58,15 @@ func Portable(s *meta.State, g *grant.Rules) *grant.Rules {
 	if g == nil || !g.Closed && len(g.Initiators)+len(g.Accounts)+len(g.Subnets) == 0 {
 		return nil
 	}
-	out := &grant.Rules{Initiators: s.Initiators(g.Initiators...), Accounts: map[string]grant.Account{}, Subnets: g.Subnets}
+	out := &grant.Rules{Initiators: s.Initiators(g.Initiators...), Accounts: map[string]grant.Account{}, Subnets: g.Subnets,
+		Replaced: slices.Clone(g.Replaced)}
 	for _, who := range slices.Sorted(maps.Keys(g.Accounts)) {
 		if !exports.IsGroupName(who) {
 			out.Accounts[who] = g.Accounts[who] // an initiator's own account takes precedence
 			continue
+		}
+		if host := s.HostNamed(who); host != nil {
+			out.Replaced = append(out.Replaced, host.Secret.Replaced()...)
 		}
 		for _, member := range s.Initiators(who) {
 			if _, has := out.Accounts[member]; !has {
@@ -69,9 +76,28 @@ func Portable(s *meta.State, g *grant.Rules) *grant.Rules {
 	}
 	emptied := len(g.Initiators) > 0 && len(out.Initiators) == 0 || len(g.Accounts) > 0 && len(out.Accounts) == 0
 	if g.Closed || emptied || len(out.Initiators) > exports.MaxACL || len(out.Accounts) > exports.MaxUsers {
-		return &grant.Rules{Closed: true}
+		out = &grant.Rules{Closed: true, Replaced: out.Replaced}
 	}
+	out.Replaced = out.Replaced[:min(len(out.Replaced), grant.MaxReplaced)]
 	return out
+}
+
+// Inheritable returns stored rules for another target or cluster. It drops an initiator's own account if a host has replaced its secret.
+// The present secret must not take its place, because whoever controls the disk could have planted that account. Unless the rules
+// also have the account of that host, they are then Closed.
+func (x *Targets) Inheritable(g *exports.Guard) (*grant.Rules, error) {
+	out, err := x.decryptGuard(g)
+	if err != nil {
+		return nil, err
+	}
+	for _, u := range g.Users {
+		if stored, _ := x.decryptAccount(g.Name, u); stored != out.Accounts[u.Who] && !exports.IsGroupName(u.Who) {
+			delete(out.Accounts, u.Who)
+			out.Replaced = append(out.Replaced, grant.DigestOf(stored.Secret))
+			out.Closed = out.Closed || !g.Account(stored.User).Enabled() || g.CHAP.Enabled()
+		}
+	}
+	return out, nil
 }
 
 func (x *Targets) decryptGuard(g *exports.Guard) (*grant.Rules, error) {
@@ -169,18 +195,28 @@ func (x *Targets) guardedExport(target string, g *grant.Rules) (*metapb.MapLun, 
 		return cmd, nil
 	}
 	has, err := x.decryptGuard(&exports.Guard{Target: *t})
+	admitted := s.Admitted(t, g.Initiators)
 	switch {
 	case err != nil:
 		return nil, err
-	case len(g.Accounts) > 0 && !maps.Equal(g.Accounts, has.Accounts):
+	case len(g.Accounts) > 0 && (len(has.Accounts) == 0 || !maps.Equal(accountsOf(s, g, admitted), accountsOf(s, has, admitted))):
 		return nil, conflict("it does not have the CHAP accounts that protect the source disk")
 	case !grant.Within(has.Subnets, g.Subnets):
 		return nil, conflict("it admits hosts from subnets that have no access to the source disk")
-	case len(s.Initiators(g.Initiators...)) > 0 && len(s.Admitted(t, g.Initiators)) == 0:
+	case len(s.Initiators(g.Initiators...)) > 0 && len(admitted) == 0:
 		return nil, conflict("it admits none of the initiators that may use the source disk")
 	}
 	if !grant.SameSet(g.Initiators, t.ACL) {
 		cmd.Mask = g.Initiators
 	}
 	return cmd, nil
+}
+
+// accountsOf returns those accounts of g with which the given initiators and groups could log in. An empty list stands for all initiators.
+func accountsOf(s *meta.State, g *grant.Rules, names []string) map[string]grant.Account {
+	out, members := maps.Clone(g.Accounts), s.Initiators(names...)
+	maps.DeleteFunc(out, func(who string, _ grant.Account) bool {
+		return who != "" && len(names) > 0 && !slices.ContainsFunc(s.Initiators(who), func(name string) bool { return slices.Contains(members, name) })
+	})
+	return out
 }

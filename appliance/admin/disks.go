@@ -113,13 +113,12 @@ func exportingTargets(state *meta.State, id meta.ID) []string {
 }
 
 func (a diskService) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, error) {
-	spec := cluster.DiskSpec{Name: d.Name, Size: d.Size, BlockSize: d.BlockSize, WriteBack: d.WriteBack, ReadOnly: d.ReadOnly,
-		Target: targetName(d.Target), LUN: d.LUN}
-	err := a.api.hosts.checkHost(ctx, d.Host, len(d.Initiators) > 0 || d.Open || d.NoExport || d.Target != "" || d.LUN != nil, d.Name)
+	spec := cluster.DiskSpec{Name: d.Name, Size: d.Size, BlockSize: d.BlockSize, WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, LUN: d.LUN}
+	request := exportRequest{host: d.Host, initiators: d.Initiators, open: d.Open, noExport: d.NoExport, target: d.Target, lun: d.LUN}
+	err := a.admit.check(ctx, &request, &disks.Disk{Name: d.Name, Size: d.Size, BlockSize: d.BlockSize})
 	if err != nil {
 		return api.Disk{}, err
 	}
-	d.NoExport = d.NoExport || d.Host != ""
 	if spec.Labels, err = storedLabels(d.Labels); err != nil {
 		return api.Disk{}, err
 	}
@@ -129,40 +128,35 @@ func (a diskService) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, e
 	if err := checkComplete(a.node.State(), spec.FromDisk); err != nil {
 		return api.Disk{}, err
 	}
-	if spec.Target == "" && !d.NoExport {
-		spec.Target = a.defaultTarget(d.Name)
-	}
-	if spec.ACL, err = a.hostList(ctx, d.Initiators); err != nil {
-		return api.Disk{}, err
-	}
-	if err := checkUsableBy(a.node.State(), append(a.admit.asHosts(ctx, a.node.State(), slices.Clone(spec.ACL)), targetName(d.Host)),
-		&disks.Disk{Name: d.Name, Size: spec.Size, BlockSize: spec.BlockSize}); err != nil {
-		return api.Disk{}, err
-	}
 	ctx = meta.BindNames(ctx, a.node.State().Disk(spec.FromDisk)) // the access rules and the data must come from the same disk
-	sourceRules, err := inheritGuard(ctx, a.node, &spec, d)
+	source, skipped, err := sourceRules(ctx, a.node, spec.FromDisk)
 	if err != nil {
 		return api.Disk{}, err
 	}
-	inherited := spec.Guard
-	if spec.Guard, err = a.admit.protectHosts(ctx, spec.Target, spec.ACL, inherited); err != nil {
+	if spec.Target, err = a.admit.place(request, d.Name, nil, source); err != nil {
 		return api.Disk{}, err
+	}
+	spec.ACL, spec.Guard = request.initiators, source // a disk without a target stores the rules
+	if spec.Target != "" {
+		if spec.Guard, err = a.admit.rulesFor(ctx, request, spec.Target, source); err != nil {
+			return api.Disk{}, err
+		}
+		spec.TargetExists = !request.names(source) // a new target would be open
 	}
 	made, err := a.createDisk(ctx, spec)
 	if err := a.publish(ctx, err); err != nil {
 		return api.Disk{}, err
 	}
 	a.log.Info("disk created", "disk", d.Name, "bytes", made.Size, "target", spec.Target, "from", d.From)
-	if !d.NoExport || spec.Target != "" {
-		warnInherited(ctx, d.Name, inherited)
-		warnNotInherited(ctx, d.Name, spec.ACL, sourceRules, spec.Guard)
+	if spec.Target != "" && request.inherits(source) != nil && len(skipped) > 0 {
+		api.Warn(ctx, fmt.Sprintf("disk %s is exported by several targets with different access rules; disk %s does not inherit the rules of %s",
+			spec.FromDisk, d.Name, phrase.Some(skipped)))
 	}
+	a.admit.report(ctx, request, d.Name, spec.Target, source, spec.Guard)
 	warnUnfitHome(ctx, a.node.State(), spec)
 	warnUncached(ctx, a.node.State(), made.ID)
-	a.warnAboutExport(ctx, spec.Target, d.Name)
-	a.admit.warnWithoutCHAP(ctx, spec.Target, d.Name)
 	a.warnOneCopy(ctx, d.Name)
-	if err := a.api.hosts.giveNewDisk(ctx, d.Host, made); err != nil {
+	if err := a.admit.giveToHost(ctx, request.host, made); err != nil {
 		return api.Disk{}, err
 	}
 	return a.diskNow(ctx, made)
@@ -207,20 +201,14 @@ func (a diskService) setLayout(ctx context.Context, spec *cluster.DiskSpec, from
 	return err
 }
 
-// warnAboutExport checks a newly exported disk. It warns if hosts may mistake the disk for an earlier disk at
-// the same LUN, if every host may use the disk, or if its LUN has no mask although other LUNs of the target
-// are masked.
-func (a *core) warnAboutExport(ctx context.Context, target, disk string) {
+// warnMistaken warns if hosts may mistake a newly exported disk for an earlier one. That happens only if the target has no other LUN left.
+func (a *core) warnMistaken(ctx context.Context, target, disk string) {
 	state := a.node.State()
 	d := state.Disk(disk)
 	if d == nil {
 		return
 	}
-	warnOpen(ctx, state, target, disk)
 	for _, x := range state.Exports(d.ID) {
-		if x.Target == target {
-			warnUnmasked(ctx, state, x)
-		}
 		if x.Target == target && state.Mistaken(d.ID, x) {
 			api.Warn(ctx, fmt.Sprintf("LUN %d of %s belonged to another disk that hosts may still be using: "+
 				"a host that reconnects would write to disk %q as if it were the old disk; log such hosts out first", x.LUN, x.Target, disk))
@@ -344,7 +332,7 @@ func (a diskService) DeleteDisk(ctx context.Context, name string, o api.DeleteDi
 		}
 		inUse = absent.mayReturn()
 	}
-	if err := a.cancelMove(ctx, d); err != nil {
+	if err := cmp.Or(a.cancelMove(ctx, d), a.admit.keepSecrets(ctx, d)); err != nil {
 		return err
 	}
 	err := a.node.DeleteDisk(meta.BindNames(ctx, d), name, inUse, o.Snapshots)

@@ -1,9 +1,7 @@
 package admin
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -17,32 +15,6 @@ import (
 	"petal/cluster/meta/exports"
 	"petal/cluster/phrase"
 )
-
-// exportRequest specifies how to export a new disk. If the field initiators is empty and the field open is
-// false, the disk inherits the access rules of its source.
-type exportRequest struct {
-	target     string  // empty for the disk's default target
-	lun        *uint16 // nil for the lowest free LUN
-	initiators []string
-	open       bool
-}
-
-func checkOpen(open, noExport bool, initiators []string) error {
-	if open && (noExport || len(initiators) > 0) {
-		return &api.Error{Kind: api.Invalid, Message: "a disk that is open to every initiator must be exported and cannot be restricted",
-			Advice: "omit the field `open`, or omit the fields `initiators` and `no_export`"}
-	}
-	return nil
-}
-
-// inherits returns the access rules that the new disk gets from its source. Normally the result is g, which
-// holds the rules of the source. If the request lists initiators or opens the disk to all, the result is nil.
-func (w exportRequest) inherits(g *grant.Rules) *grant.Rules {
-	if w.open || len(w.initiators) > 0 {
-		return nil
-	}
-	return g
-}
 
 // warnNotInherited names the protection that a new disk lacks because the initiators in its request have replaced the
 // rules of its source. Either set of rules may be nil.
@@ -63,74 +35,26 @@ func warnNotInherited(ctx context.Context, disk string, initiators []string, sou
 	}
 }
 
-// inheritGuard gives a clone or a copy the access rules of its source. If the rules admit nobody
-// (Guard.Closed), it removes the default target from spec, so that the disk is not exported.
-// It returns the rules of the source if the disk is to be exported.
-func inheritGuard(ctx context.Context, node *cluster.Node, spec *cluster.DiskSpec, d api.NewDisk) (*grant.Rules, error) {
-	if err := checkOpen(d.Open, d.NoExport, d.Initiators); err != nil || spec.FromDisk == "" {
-		return nil, err
+// sourceRules returns the access rules of the disk that a new one is cloned or copied from, or nil. source may be empty.
+func sourceRules(ctx context.Context, node *cluster.Node, source string) (g *grant.Rules, skipped []string, _ error) {
+	if source == "" {
+		return nil, nil, nil
 	}
 	if err := node.Sync(ctx); err != nil { // the source may have just been restricted through another node
-		return nil, apierr.From(err)
+		return nil, nil, apierr.From(err)
 	}
 	s := node.State()
-	source := s.Disk(spec.FromDisk)
-	if source == nil {
-		return nil, apierr.From(disks.NoDisk(spec.FromDisk))
+	d := s.Disk(source)
+	if d == nil {
+		return nil, nil, apierr.From(disks.NoDisk(source))
 	}
-	g, skipped, err := node.Targets.GuardOf(s, source)
-	if spec.Guard = g; err != nil || spec.Target == "" {
-		return nil, apierr.From(err)
-	}
-	spec.Guard = exportRequest{initiators: spec.ACL, open: d.Open}.inherits(g)
-	if spec.Guard != nil && len(skipped) > 0 {
-		api.Warn(ctx, fmt.Sprintf("disk %s is exported by several targets with different access rules; disk %s does not inherit the rules of %s",
-			source.Name, d.Name, phrase.Some(skipped)))
-	}
-	if spec.Guard != nil && g.Closed && d.Target == "" {
-		spec.Target = ""
-	}
-	return g, nil
+	g, skipped, err := node.Targets.GuardOf(s, d)
+	return g, skipped, apierr.From(err)
 }
 
-// exportDisk maps a disk that was received or taken over to a target, unless it is in a target already. g
-// holds the access rules of the disk's source, and may be nil. If the disk inherits rules that admit nobody,
-// exportDisk skips the mapping, unless w names a target.
-func (a *core) exportDisk(ctx context.Context, name string, w exportRequest, g *grant.Rules) error {
-	state := a.node.State()
-	d := state.Disk(name)
-	if d == nil || len(state.Exports(d.ID)) > 0 {
-		return nil
-	}
-	target := cmp.Or(targetName(w.target), a.defaultTarget(name))
-	source := g
-	g = w.inherits(source)
-	rules, err := a.admit.protectHosts(ctx, target, w.initiators, g)
-	switch {
-	case err != nil:
-	case rules == nil:
-		_, err = a.node.Targets.ExportDisk(ctx, target, name, w.lun, w.initiators)
-	case !rules.Closed || w.target != "":
-		_, err = a.node.Targets.ExportGuarded(ctx, target, name, w.lun, rules)
-	}
-	if err == nil {
-		warnInherited(ctx, name, g)
-		warnNotInherited(ctx, name, w.initiators, source, rules)
-		a.warnAboutExport(ctx, target, name)
-		a.admit.warnWithoutCHAP(ctx, target, name)
-	}
-	err = a.publish(ctx, err)
-	if e, ok := errors.AsType[*api.Error](err); ok {
-		return &api.Error{Kind: e.Kind, Code: e.Code, Message: fmt.Sprintf("disk %q is complete, but not exported: %s", name, e.Message),
-			Advice: e.Advice + "; " + adviceGive(name)}
-	}
-	return err
-}
-
-// warnInherited reports the access rules that a new disk has inherited. g may be nil.
+// warnInherited reports the access rules that a new disk has inherited.
 func warnInherited(ctx context.Context, disk string, g *grant.Rules) {
 	switch {
-	case g == nil:
 	case g.Closed:
 		api.Warn(ctx, fmt.Sprintf("disk %s is not exported, because it could not inherit access rules from its source; %s", disk, adviceGive(disk)))
 	default:
@@ -201,16 +125,15 @@ func warnNotApplied(ctx context.Context, before, after *meta.State, target, disk
 	}
 }
 
-// warnOpen warns about those disks in a target that are open to every initiator. If the argument disk is not
-// empty, warnOpen checks only that disk.
-func warnOpen(ctx context.Context, s *meta.State, target, disk string) {
+// warnOpen reports the disks of a target that are open to every initiator, after a change of its rules.
+func warnOpen(ctx context.Context, s *meta.State, target string) {
 	t := s.Target(target)
 	if t == nil {
 		return
 	}
 	var open []string
 	for _, l := range t.LUNs {
-		if name := s.DiskByID(l.Disk).Name; t.OpenToAll(l) && (disk == "" || name == disk) && !slices.Contains(open, name) {
+		if name := s.DiskByID(l.Disk).Name; t.OpenToAll(l) && !slices.Contains(open, name) {
 			open = append(open, name)
 		}
 	}

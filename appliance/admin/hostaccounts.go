@@ -12,6 +12,7 @@ import (
 	"petal/cluster/grant"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/exports"
 	"petal/cluster/phrase"
 )
@@ -53,39 +54,30 @@ func covered(s *meta.State, names, hosts []string) bool {
 	return every(names, func(name string) bool { return slices.Contains(hosts, name) || slices.Contains(members, name) })
 }
 
-// accountsOfHost returns the accounts that petal has created for a host, at the targets where the host has disks.
-func (a admission) accountsOfHost(s *meta.State, host string) (out []grant.Account) {
-	for _, x := range s.LUNsOfHost(host) {
-		old, err := a.node.Targets.DecryptCHAPUser(x.Target.Name, x.Target.Account(host))
-		if err == nil && old.User == host && len(old.Secret) <= secretLength {
-			out = append(out, grant.Account{User: old.User, Secret: old.Secret})
+// hostAccounts returns the accounts of some hosts.
+func (a admission) hostAccounts(ctx context.Context, hosts []string) (_ map[string]grant.Account, err error) {
+	accounts := map[string]grant.Account{}
+	for _, host := range hosts {
+		if accounts[host], err = a.node.Targets.HostAccount(ctx, host); err != nil {
+			return nil, apierr.From(err)
 		}
 	}
-	return out
+	return accounts, nil
 }
 
-// hostAccount returns the account for a target that a host gets. A host keeps one secret for all its targets.
-func (a admission) hostAccount(s *meta.State, host string) grant.Account {
-	if have := a.accountsOfHost(s, host); len(have) > 0 {
-		return have[0]
-	}
-	return grant.Account{User: host, Secret: newSecret()}
-}
-
-// withPresentSecrets returns g with the secrets that its hosts have now. Stored rules would otherwise bring back a
-// secret that `petal host set --renew-chap` has replaced.
-func (a admission) withPresentSecrets(s *meta.State, g grant.Rules) *grant.Rules {
-	g.Accounts = maps.Clone(g.Accounts)
-	for who, account := range g.Accounts {
-		if account.User != who || len(account.Secret) > secretLength || s.HostNamed(who) == nil {
-			continue
-		}
-		if have := a.accountsOfHost(s, who); len(have) > 0 && !slices.Contains(have, grant.Account{User: who, Secret: account.Secret}) {
-			account.Secret = have[0].Secret
-			g.Accounts[who] = account
+// keepSecrets precedes the deletion of a disk. A host that petal 0.4 has added has its secret only at its targets, and would lose it with the last.
+func (a admission) keepSecrets(ctx context.Context, d *disks.Disk) error {
+	s := a.node.State()
+	for _, target := range exportingTargets(s, d.ID) {
+		for _, u := range s.Target(target).Users {
+			if h := s.HostNamed(u.Who); h != nil && len(h.Secret.Encrypted) == 0 {
+				if _, err := a.node.Targets.HostAccount(ctx, h.Name); err != nil {
+					return apierr.From(err)
+				}
+			}
 		}
 	}
-	return &g
+	return nil
 }
 
 // protectHosts returns the rules for exporting a disk through a target. g holds the rules that the disk inherits. If g is
@@ -102,15 +94,16 @@ func (a admission) protectHosts(ctx context.Context, target string, initiators [
 	case t != nil:
 		return g, a.admitHostsToLUN(ctx, t, exports.LUN{Mask: rules.Initiators})
 	case len(rules.Accounts) > 0:
-		return a.withPresentSecrets(s, rules), nil
+		return g, nil
 	}
-	rules.Initiators, rules.Accounts = a.asHosts(ctx, s, rules.Initiators), map[string]grant.Account{}
+	rules.Initiators = a.asHosts(ctx, s, rules.Initiators)
 	hosts := slices.DeleteFunc(slices.Clone(rules.Initiators), func(name string) bool { return s.HostNamed(name) == nil })
 	if len(hosts) == 0 || len(hosts) > exports.MaxUsers || !covered(s, rules.Initiators, hosts) {
 		return g, nil
 	}
-	for _, host := range hosts {
-		rules.Accounts[host] = a.hostAccount(s, host)
+	var err error
+	if rules.Accounts, err = a.hostAccounts(ctx, hosts); err != nil {
+		return nil, err
 	}
 	noteAccounts(ctx, target, hosts)
 	return &rules, nil
@@ -137,9 +130,9 @@ func (a admission) admitHosts(ctx context.Context, t, next *exports.Target, othe
 	if len(hosts) == 0 || !t.NeedsCHAP() && (len(others) > 0 || !covered(s, next.Named(), hosts)) {
 		return nil
 	}
-	accounts := map[string]grant.Account{}
-	for _, host := range hosts {
-		accounts[host] = a.hostAccount(s, host)
+	accounts, err := a.hostAccounts(ctx, hosts)
+	if err != nil {
+		return err
 	}
 	noteAccounts(ctx, t.Name, hosts)
 	return a.addAccounts(ctx, t, accounts)

@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"crypto/rand"
 	"fmt"
 	"reflect"
 	"slices"
@@ -12,8 +11,9 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/api/server"
 	"petal/appliance/apierr"
-	"petal/cluster/grant"
+	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/exports"
 	"petal/cluster/meta/metapb"
@@ -31,8 +31,8 @@ func findHost(s *meta.State, name string) (*exports.InitiatorGroup, error) {
 }
 
 func (a hosts) AddHost(ctx context.Context, h api.NewHost) (api.Host, error) {
-	change := api.HostChange{System: h.System, AddInitiators: h.Initiators, AddDisks: h.Disks, Force: h.Force}
-	if err := a.change(ctx, &metapb.ChangeHost{Name: targetName(h.Name), Create: true}, change); err != nil {
+	c := api.HostChange{System: h.System, AddInitiators: h.Initiators, AddDisks: h.Disks, Shared: h.Shared, Force: h.Force}
+	if err := a.change(ctx, &metapb.ChangeHost{Name: targetName(h.Name), Create: true}, c); err != nil {
 		return api.Host{}, err
 	}
 	return a.Host(ctx, h.Name)
@@ -44,7 +44,7 @@ func (a hosts) ChangeHost(ctx context.Context, name string, c api.HostChange) (a
 			Advice: "name it once"}
 	}
 	if len(c.RequireCHAP) > 0 {
-		if err := a.checkHost(ctx, name, false, c.RequireCHAP...); err != nil {
+		if err := a.admit.checkHost(ctx, name); err != nil {
 			return api.Host{}, err
 		}
 		if reflect.DeepEqual(c, api.HostChange{RequireCHAP: c.RequireCHAP}) { // the request only asks
@@ -81,6 +81,9 @@ func (a hosts) change(ctx context.Context, cmd *metapb.ChangeHost, c api.HostCha
 	if err := checkHostCanUse(before, cmd.Name, c.System, c.AddDisks); err != nil {
 		return err
 	}
+	if err := before.CheckSupported(change.OwnedDisks); err != nil && c.RenewCHAP { // older nodes would go on accepting copies of the secret
+		return apierr.From(err)
+	}
 	cmd.System, cmd.Take, cmd.NewSecret = c.System, c.RemoveDisks, c.RenewCHAP
 	if cmd.Give, err = a.gifts(ctx, before, cmd, c); err != nil {
 		return err
@@ -92,30 +95,62 @@ func (a hosts) change(ctx context.Context, cmd *metapb.ChangeHost, c api.HostCha
 			return err
 		}
 	}
-	account := a.accountFor(before, cmd)
-	if cmd.NewSecret {
-		if err := a.renewIdleAccounts(ctx, before, cmd.Name, account); err != nil {
+	if c.Shared {
+		if err := a.writeThrough(ctx, before, c.AddDisks); err != nil {
 			return err
 		}
 	}
-	err = a.node.Targets.ChangeHost(ctx, cmd, account)
+	err = a.node.Targets.ChangeHost(ctx, cmd)
 	if err := a.commit(ctx, err, "host changed", "host", cmd.Name, "removed", cmd.Delete); err != nil {
 		return err
 	}
 	a.warnAboutChange(ctx, before, cmd, c.AddDisks)
+	if cmd.NewSecret {
+		a.updateReplicas(ctx, before, cmd.Name)
+	}
 	return nil
+}
+
+// writeThrough turns off the write cache of disks that several hosts are going to use.
+func (a hosts) writeThrough(ctx context.Context, s *meta.State, names []string) error {
+	for _, name := range names {
+		if d := s.Disk(name); d.WriteBack {
+			if _, err := a.node.UpdateDisk(meta.BindNames(ctx, d), name, cluster.DiskChange{WriteBack: new(false)}); err != nil {
+				return apierr.From(err)
+			}
+		}
+	}
+	return nil
+}
+
+// updateReplicas starts a transfer of each replicated disk of a host, because only a transfer tells the other cluster of a new secret.
+func (a hosts) updateReplicas(ctx context.Context, s *meta.State, host string) {
+	started := map[meta.ID]bool{}
+	for _, l := range s.LUNsOfHost(host) {
+		x := s.Replication(l.Disk)
+		if x == nil || started[x.Disks[0]] {
+			continue
+		}
+		started[x.Disks[0]] = true
+		name := s.DiskByID(l.Disk).Name
+		if _, err := a.api.ReplicateNow(ctx, name); err != nil {
+			api.Warn(ctx, fmt.Sprintf("the replica of disk %s has the old secret until its next transfer, which could not be started now: %v", name, err))
+		}
+	}
 }
 
 // gifts chooses a target for each disk that the host gets. If the secret is renewed, it adds the host's other targets.
 func (a hosts) gifts(ctx context.Context, s *meta.State, cmd *metapb.ChangeHost, c api.HostChange) (out []*metapb.ChangeHost_Gift, _ error) {
 	held, who := s.LUNsOfHost(cmd.Name), server.CallerOf(ctx)
+	host := &exports.InitiatorGroup{Name: cmd.Name, Initiators: append(s.Initiators(cmd.Name), cmd.Add...)}
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(c.AddDisks))) {
 		d := s.Disk(name)
 		if d == nil {
 			return nil, apierr.NoDisk(name)
 		}
-		target := targetName(a.defaultTarget(name))
-		if i := slices.IndexFunc(held, func(x exports.HostLUN) bool { return x.Disk == d.ID }); i >= 0 {
+		target := a.admit.ownTarget(s, name, d)
+		i := slices.IndexFunc(held, func(x exports.HostLUN) bool { return x.Disk == d.ID })
+		if i >= 0 {
 			target = held[i].Target.Name
 		} else if exports := s.Exports(d.ID); len(exports) > 0 {
 			target = exports[0].Target
@@ -123,7 +158,11 @@ func (a hosts) gifts(ctx context.Context, s *meta.State, cmd *metapb.ChangeHost,
 		if who.Narrow() && !a.api.Scope(who).Includes(server.Target, target) {
 			return nil, server.NeedsWideToken(fmt.Sprintf("exporting disk %s through a target that has disks of others", name), who)
 		}
-		out = append(out, &metapb.ChangeHost_Gift{Disk: name, Target: target, RequireChap: slices.Contains(c.RequireCHAP, name)})
+		if err := s.CheckSoleWriter(host, d, target); err != nil && i < 0 && !c.Shared {
+			return nil, apierr.From(err)
+		}
+		out = append(out, &metapb.ChangeHost_Gift{Disk: name, Target: target, RequireChap: slices.Contains(c.RequireCHAP, name),
+			Exclusive: !c.Shared && s.Supports(change.OwnedDisks)})
 	}
 	for _, x := range held {
 		if name := s.DiskByID(x.Disk).Name; cmd.NewSecret && !slices.Contains(cmd.Take, name) && x.Target.Account(cmd.Name).Enabled() {
@@ -131,49 +170,6 @@ func (a hosts) gifts(ctx context.Context, s *meta.State, cmd *metapb.ChangeHost,
 		}
 	}
 	return out, nil
-}
-
-// renewIdleAccounts replaces a host's secret at the targets where the host has an account but no disk, for example because the
-// disk is in the trash. The old secret would otherwise be valid again once the host gets a disk there.
-func (a hosts) renewIdleAccounts(ctx context.Context, s *meta.State, host string, account grant.Account) error {
-	held := s.LUNsOfHost(host)
-	for _, t := range s.TargetsNaming(host) {
-		if !t.Account(host).Enabled() || slices.ContainsFunc(held, func(x exports.HostLUN) bool { return x.Target.Name == t.Name }) {
-			continue
-		}
-		renewed, _ := a.node.Targets.DecryptCHAPUser(t.Name, t.Account(host)) // keeps a mutual account, if it is readable
-		renewed.User, renewed.Secret = account.User, account.Secret
-		if err := a.node.Targets.SetCHAPUser(ctx, t.Name, host, renewed); err != nil {
-			return apierr.From(err)
-		}
-	}
-	return nil
-}
-
-// secretLength is the longest CHAP secret that Windows accepts.
-const secretLength = 16
-
-// accountFor returns the account for the targets that a command gives to a host.
-func (a hosts) accountFor(s *meta.State, cmd *metapb.ChangeHost) grant.Account {
-	if cmd.NewSecret {
-		return grant.Account{User: cmd.Name, Secret: newSecret()}
-	}
-	return a.admit.hostAccount(s, cmd.Name)
-}
-
-// newSecret returns random letters and digits, which is all that ESXi documents. The first is a letter, because
-// Windows takes a secret that begins with 0x for a hexadecimal number.
-func newSecret() string {
-	const letters, digits = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz", "0123456789"
-	var secret []byte
-	for alphabet := letters; len(secret) < secretLength; {
-		var b [1]byte
-		rand.Read(b[:])
-		if i := int(b[0] % 64); i < len(alphabet) {
-			secret, alphabet = append(secret, alphabet[i]), letters+digits
-		}
-	}
-	return string(secret)
 }
 
 // openAt reports whether any initiator can use a disk at a target without a secret. t may be nil.
@@ -302,7 +298,7 @@ func (a hosts) warnAboutOldSessions(ctx context.Context, before, after *meta.Sta
 
 func (a hosts) warnAboutGift(ctx context.Context, before *meta.State, host *exports.InitiatorGroup, d *disks.Disk, x exports.HostLUN) {
 	warn := func(format string, args ...any) { api.Warn(ctx, fmt.Sprintf(format, args...)) }
-	t, state := x.Target, a.node.State()
+	t := x.Target
 	if openAt(before.Target(t.Name), d) {
 		warn("disk %s was open to every initiator; now only host %s may use it", d.Name, host.Name)
 	}
@@ -313,22 +309,11 @@ func (a hosts) warnAboutGift(ctx context.Context, before *meta.State, host *expo
 		warn("disk %s can be used only from %s, as its stored access rules say; `petal target acl %s --subnet` changes that",
 			d.Name, phrase.Some(subnetTexts(t.Subnets)), t.Name)
 	}
-	others, anyone := t.UsersOf(x.LUN, host)
-	if anyone {
-		warn("the hosts that have the default CHAP account of target %s can also use disk %s", t.Name, d.Name)
-	} else if len(others) > 0 {
-		warn("%s can also use disk %s; hosts that use a disk at the same time need a cluster file system", someNames(others), d.Name)
-	}
-	if d.WriteBack && host.System != api.ESXi && len(others)+len(host.Initiators) > 1 {
+	if d.WriteBack && host.System != api.ESXi && len(host.Initiators) > 1 {
 		warn("disk %s is write-back; if several machines use it at the same time, run `petal disk set %[1]s --write through`", d.Name)
 	}
-	for _, other := range exportingTargets(state, d.ID) {
-		if other != t.Name {
-			warn("target %s also exports disk %s, and its rules have not changed", other, d.Name)
-		}
-	}
 	if len(before.Exports(d.ID)) == 0 {
-		a.warnAboutExport(ctx, t.Name, d.Name)
+		a.warnMistaken(ctx, t.Name, d.Name)
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"petal/appliance/apierr"
 	"petal/appliance/export"
 	"petal/appliance/hostscript"
+	"petal/cluster"
 	"petal/cluster/meta"
 	"petal/cluster/meta/exports"
 	"petal/cluster/meta/layout"
@@ -76,7 +77,7 @@ func (a hosts) scriptTarget(ctx context.Context, c portalChoice, t *exports.Targ
 			Advice: fmt.Sprintf("`petal target offer %s` shows where it is offered", t.Name)}
 	}
 	account, err := a.node.Targets.DecryptCHAPUser(t.Name, t.Account(c.host.Name))
-	if c.host.System == api.Windows && len(account.Secret) > secretLength {
+	if c.host.System == api.Windows && len(account.Secret) > cluster.HostSecretLength {
 		api.Warn(ctx, fmt.Sprintf("the CHAP secret at %s is too long for Windows; %s", t.Name, renewAdvice(c.host.Name)))
 	}
 	if account.MutualUser != "" {

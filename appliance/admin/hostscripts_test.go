@@ -2,7 +2,6 @@ package admin
 
 import (
 	"net/netip"
-	"regexp"
 	"strings"
 	"testing"
 )
@@ -24,16 +23,5 @@ func TestNearestPortals(t *testing.T) {
 		if got := strings.Join(nearest(portals, addresses), " "); got != want {
 			t.Errorf("from %q: %s, want %s", from, got, want)
 		}
-	}
-}
-
-func TestNewSecretSuitsEveryHost(t *testing.T) {
-	seen, form := map[string]bool{}, regexp.MustCompile(`^[A-Za-z][A-Za-z0-9]{15}$`)
-	for range 1000 {
-		secret := newSecret()
-		if seen[secret] || !form.MatchString(secret) {
-			t.Fatalf("the secret is %q", secret)
-		}
-		seen[secret] = true
 	}
 }

@@ -276,10 +276,8 @@ func (a replications) describeSwitch(ctx context.Context, disks []*disks.Disk, s
 // TakeOver turns replicas into ordinary disks atomically, and then exports them. If an earlier call has
 // already taken the disks over but did not export them, TakeOver only exports them.
 func (a replications) TakeOver(ctx context.Context, t api.Takeover) (out api.Switched, err error) {
-	if err := a.api.hosts.checkHost(ctx, t.Host, t.Open || t.NoExport || len(t.Initiators) > 0, t.Disks...); err != nil {
-		return out, err
-	}
-	if err := cmp.Or(checkOpen(t.Open, t.NoExport, t.Initiators), apierr.From(a.node.Sync(ctx))); err != nil {
+	request := exportRequest{host: t.Host, initiators: t.Initiators, open: t.Open, noExport: t.NoExport}
+	if err := cmp.Or(a.admit.check(ctx, &request), apierr.From(a.node.Sync(ctx))); err != nil {
 		return out, err
 	}
 	all, err := a.disksNamed(t.Disks)
@@ -287,9 +285,6 @@ func (a replications) TakeOver(ctx context.Context, t api.Takeover) (out api.Swi
 		return out, err
 	}
 	ctx = meta.BindNames(ctx, all...)
-	if t.Initiators, err = a.hostList(ctx, t.Initiators); err != nil {
-		return out, err
-	}
 	s := a.node.State()
 	again := !t.NoExport && !slices.ContainsFunc(all, func(d *disks.Disk) bool { return !transfer.AwaitsExport(s, d) })
 	var ids []meta.ID
@@ -317,7 +312,7 @@ func (a replications) TakeOver(ctx context.Context, t api.Takeover) (out api.Swi
 		a.log.Info("disks taken over", "disks", t.Disks, "snapshot", latest[0].Name)
 	}
 	for _, d := range all { // the takeover has happened, so continue after an error
-		err = cmp.Or(err, a.receiver.DropParts(ctx, d.Name, ""), a.exportTakenOver(ctx, d, t))
+		err = cmp.Or(err, a.receiver.DropParts(ctx, d.Name, ""), a.exportTakenOver(ctx, d, request))
 	}
 	if err != nil {
 		return out, err
@@ -326,27 +321,32 @@ func (a replications) TakeOver(ctx context.Context, t api.Takeover) (out api.Swi
 }
 
 // exportTakenOver exports a disk after a takeover. The disk is open to all hosts only if the request asks for that.
-func (a replications) exportTakenOver(ctx context.Context, d *disks.Disk, t api.Takeover) error {
+func (a replications) exportTakenOver(ctx context.Context, d *disks.Disk, w exportRequest) error {
 	s := a.node.State()
 	g, _, err := a.node.Targets.GuardOf(s, d)
 	if err == nil && len(s.Guards(d.ID)) == 0 {
 		g = &grant.Rules{Closed: true}
 		err = a.node.Targets.StoreGuard(ctx, d.ID, g) // store the rules now, so that clones inherit them even if the disk stays unexported
 	}
-	if a.warnOneCopy(ctx, d.Name); err != nil || t.NoExport {
+	if a.warnOneCopy(ctx, d.Name); err != nil || w.noExport {
 		return apierr.From(err)
 	}
-	if t.Host != "" {
-		return a.api.hosts.giveNewDisk(ctx, t.Host, d)
+	// The target that hosts expect may exist, left over from a yield or prepared by an administrator. If its rules contradict
+	// those of the source, the target's rules apply, unless it is left over and may have a secret that was replaced since.
+	own := s.Target(targetName(a.defaultTarget(d.Name)))
+	if own != nil && w.host == "" && len(w.initiators) == 0 && (s.LeftOnlyBy(d.ID, own) || !s.RetiredLUNs(own.Name)) {
+		restricted := !own.OpenToAll(exports.LUN{})
+		if w.open || restricted || g.Restricts() {
+			w.target = own.Name
+		}
+		if !w.open && restricted && a.node.Targets.CheckGuarded(own.Name, g) != nil {
+			if own.NeedsCHAP() && s.RetiredLUNs(own.Name) {
+				return notExported(d.Name, &api.Error{Kind: api.Exists, Message: "its former target " + own.Name + " has other CHAP accounts than its source",
+					Advice: "delete that target with `petal target delete`, and repeat the takeover"})
+			}
+			w.open = true
+			api.Warn(ctx, fmt.Sprintf("disk %s has the access rules of the existing target %s, not those of its source", d.Name, own.Name))
+		}
 	}
-	// The disk's default target may already exist, left over from a yield or prepared by an administrator. If
-	// its rules contradict those of the source, the target's rules apply.
-	request := exportRequest{initiators: t.Initiators, open: t.Open}
-	own := s.Target(a.defaultTarget(d.Name))
-	if own != nil && !own.OpenToAll(exports.LUN{}) && len(own.LUNs) == 0 && !t.Open && len(t.Initiators) == 0 &&
-		a.node.Targets.CheckGuarded(own.Name, g) != nil {
-		request.open = true
-		api.Warn(ctx, fmt.Sprintf("disk %s has the access rules of the existing target %s, not those of its source", d.Name, own.Name))
-	}
-	return a.exportDisk(ctx, d.Name, request, g)
+	return a.admit.give(ctx, w, d, g)
 }

@@ -113,7 +113,7 @@ func (a restores) StartRestore(ctx context.Context, n api.NewRestore) (api.Backu
 		}
 		x.Host = host.Name
 	}
-	if err := a.api.hosts.checkHost(ctx, x.Host, false, x.Name); err != nil {
+	if err := a.admit.checkHost(ctx, x.Host); err != nil {
 		return api.BackupRestore{}, err
 	}
 	x.Run, x.Recipient = a.node.NewID(), key.String()

@@ -55,14 +55,6 @@ func (a *core) setMask(ctx context.Context, t *exports.Target, old exports.LUN, 
 	return err
 }
 
-// warnUnmasked warns if a LUN has no mask although other LUNs of its target do.
-func warnUnmasked(ctx context.Context, s *meta.State, x exports.Export) {
-	if t := s.Target(x.Target); t.Masked() && slices.ContainsFunc(t.LUNs, func(l exports.LUN) bool { return l.Number == x.LUN && len(l.Mask) == 0 }) {
-		api.Warn(ctx, fmt.Sprintf("every initiator that may log in sees LUN %d, although other LUNs of %s are masked; "+
-			"to restrict this LUN too, run `petal target mask`", x.LUN, x.Target))
-	}
-}
-
 func (a targets) LimitTarget(ctx context.Context, name string, l api.TargetLimits) (api.Target, error) {
 	state := a.node.State()
 	t, err := findTarget(state, name)
@@ -271,6 +263,9 @@ func (a targets) SetCHAPUser(ctx context.Context, name, who string, account api.
 	}
 	if err := a.completeAccount(&account, name, old.Account(list[0])); err != nil {
 		return api.Target{}, err
+	}
+	if host := cluster.ReplacerOf(a.node.State(), list[0], grant.Account(account)); host != "" {
+		return api.Target{}, &api.Error{Kind: api.Invalid, Message: "host " + host + " has replaced this secret", Advice: "choose another secret"}
 	}
 	t, err := a.afterChange(ctx, name, "chap for "+list[0], a.node.Targets.SetCHAPUser(ctx, name, list[0], grant.Account(account)))
 	if len(t.Users) == 1 {

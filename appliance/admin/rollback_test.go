@@ -143,10 +143,10 @@ func TestAbsentHost(t *testing.T) {
 	}
 	for i, operation := range []func() (api.Disk, error){x.receive, rollBack, shrink, remove} {
 		before := *x.disk()
-		for _, count := range []map[string]int{lost, expected} {
+		for code, count := range map[api.Code]map[string]int{api.HostAbsent: lost, api.HasSessions: expected} {
 			x.sessions(func() map[string]int { return count })
 			_, err := operation()
-			if refusal, ok := errors.AsType[*api.Error](err); !ok || refusal.Code != api.HostAbsent {
+			if refusal, ok := errors.AsType[*api.Error](err); !ok || refusal.Code != code {
 				t.Fatalf("operation %d beside %v: %v", i, count, err)
 			}
 			if i < 2 { // a host that comes and goes after the first check has seen the former contents

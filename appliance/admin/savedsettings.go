@@ -74,7 +74,7 @@ func (a backups) savedDisk(s *meta.State, d *disks.Disk) (rebuild.Disk, error) {
 
 func (a backups) saveAccess(s *meta.State, out *rebuild.Settings) error {
 	for _, g := range s.InitiatorGroups() {
-		out.Groups = append(out.Groups, api.SavedGroup(*g))
+		out.Groups = append(out.Groups, api.SavedGroup{Name: g.Name, Initiators: g.Initiators, System: g.System})
 	}
 	for _, t := range s.Targets() {
 		rules, err := a.node.Targets.RulesOf(t)

@@ -29,9 +29,9 @@ func TestEverySettingIsSaved(t *testing.T) {
 		{exports.LUN{}, "Number Disk Mask", ""},
 		{exports.CHAP{}, "User Secret MutualUser MutualSecret", ""},
 		{exports.Guard{}, "Target Closed", ""},
-		{exports.InitiatorGroup{}, "Name Initiators System", ""},
-		{exports.Rules{}, "targets discovery groups guards", "exports retired remembered"}, // derived, or about sessions that have ended
-		{plans.Schedule{}, "Name Disks Every At Zone Keep Lock", "Charged"},                // the quotas belong to tokens
+		{exports.InitiatorGroup{}, "Name Initiators System", "Secret"},                            // a host takes it from its targets
+		{exports.Rules{}, "targets discovery groups guards", "exports retired remembered former"}, // derived, or about the past
+		{plans.Schedule{}, "Name Disks Every At Zone Keep Lock", "Charged"},                       // the quotas belong to tokens
 		{plans.BackupPlan{}, "Schedule Store KeepFor Lock Policy", "ID Created Replicated Last ExpiryPaused muted"},
 		{plans.BackupStore{}, "Name Recipients Limit Verify LendKey SaveSettings",
 			"URL Endpoint Region CA Secrets Origin Locks KeyChecked ProofRound"}, // the command gives the place, and the new cluster derives the rest

@@ -137,22 +137,25 @@ func (a *core) checkReleased(ctx context.Context, d *disks.Disk, harm string, de
 // have had the time to reach another, because the caller sets the LUNs aside, which keeps them out.
 func (absent absentHosts) check(d *disks.Disk, harm string, deletion bool) error {
 	var why, advice string
+	code := api.HostAbsent // the other two cases soon pass
 	switch {
 	case len(absent.expectedAt) > 0:
+		code = api.HasSessions
 		why = "in use by a host that has just lost its connection to " + phrase.And(absent.expectedAt) + ", or that finds the portals there closed"
 		advice = "check `petal status`, and unmount the disk and log the host out first"
+	case absent.failingOver:
+		code = api.NodeSilent
+		why, advice = "a node has just gone down, and its hosts may be about to log in at another one", "try again"
 	case len(absent.lostAt) > 0:
 		why = "a host has left " + phrase.And(absent.lostAt) + " without logging out, and may still have the disk mounted"
 		advice = "reconnect that host and log it out; or make sure that it is switched off or has restarted"
-	case absent.failingOver:
-		why, advice = "a node has just gone down, and its hosts may be about to log in at another one", "try again"
 	case len(absent.unknownAt) > 0 && !deletion:
 		why = "a host may have it mounted through a node that is down (" + phrase.And(absent.unknownAt) + ")"
 		advice = "bring that node back; or make sure that no host has the disk mounted"
 	default:
 		return nil
 	}
-	return &api.Error{Kind: api.InUse, Code: api.HostAbsent, Message: fmt.Sprintf("disk %q: %s", d.Name, why),
+	return &api.Error{Kind: api.InUse, Code: code, Message: fmt.Sprintf("disk %q: %s", d.Name, why),
 		Advice: advice + "; --force skips this check: " + harm}
 }
 

@@ -39,7 +39,7 @@ func (a shares) ShareDisk(ctx context.Context, name string, initiators []string)
 		return api.Share{}, apierr.NoDisk(name)
 	}
 	ctx = meta.BindNames(ctx, d)
-	at := a.defaultTarget(name)
+	at := a.admit.ownTarget(state, name, d)
 	if exports := state.Exports(d.ID); len(exports) > 0 {
 		at = exports[0].Target
 	}
@@ -60,7 +60,7 @@ func (a shares) ShareDisk(ctx context.Context, name string, initiators []string)
 	}
 	if len(state.Exports(d.ID)) == 0 {
 		warnNotApplied(ctx, state, a.node.State(), at, name)
-		a.warnAboutExport(ctx, at, name)
+		a.warnMistaken(ctx, at, name)
 	}
 	a.admit.warnWithoutCHAP(ctx, at, name)
 	return a.describeShare(ctx, name, hosts)

@@ -29,7 +29,9 @@ func (a admission) rulesToApply(s *meta.State, d *disks.Disk) (*grant.Rules, err
 	if err != nil {
 		return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q: %v", d.Name, err), Advice: adviceOpen}
 	}
-	g, gone := a.withPresentSecrets(s, *stored), func(name string) bool { return s.CheckGroups([]string{name}) != nil }
+	gone := func(name string) bool { return s.CheckGroups([]string{name}) != nil }
+	g := new(*stored)
+	g.Accounts = maps.Clone(g.Accounts)
 	g.Initiators = slices.DeleteFunc(slices.Clone(g.Initiators), gone)
 	maps.DeleteFunc(g.Accounts, func(who string, _ grant.Account) bool { return gone(who) })
 	g.Closed = g.Closed || len(g.Initiators) == 0 && len(stored.Initiators) > 0 || len(g.Accounts) == 0 && len(stored.Accounts) > 0
@@ -113,4 +115,11 @@ func (a admission) applyLoginRules(ctx context.Context, t *exports.Target, d *di
 		return nil
 	}
 	return a.addAccounts(ctx, t, accounts)
+}
+
+// admitsNoMore reports whether the stored rules of a disk name all initiators that the access list of a target admits.
+func (a admission) admitsNoMore(t *exports.Target, d *disks.Disk) bool {
+	s := a.node.State()
+	g, _ := a.rulesToApply(s, d)
+	return len(t.ACL) > 0 && meantFor(s, g, t.ACL)
 }

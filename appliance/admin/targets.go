@@ -77,7 +77,7 @@ func (a targets) afterChange(ctx context.Context, name, what string, err error) 
 // afterAccessChange is like afterChange, but also warns if the change has opened disks to every initiator.
 func (a targets) afterAccessChange(ctx context.Context, name, what string, err error) (api.Target, error) {
 	if err == nil {
-		warnOpen(ctx, a.node.State(), name, "")
+		warnOpen(ctx, a.node.State(), name)
 	}
 	return a.afterChange(ctx, name, what, err)
 }
@@ -128,8 +128,14 @@ func (a targets) MapDisk(ctx context.Context, name string, m api.Mapping) (api.T
 	before := a.node.State()
 	ctx = meta.BindNames(ctx, before.Disk(m.Disk))
 	if d := before.Disk(m.Disk); d != nil && !d.Replica && !usesLUN(t, d, m.LUN) { // otherwise nothing is going to be mapped
+		if err := checkLUNUnclaimed(before, d.ID, t.Name, m.LUN); err != nil && !m.Force {
+			return api.Target{}, err
+		}
 		if mask = a.admit.asHosts(ctx, before, mask); !m.Open {
 			mask, err = a.admit.applyStoredRules(ctx, t, d, mask)
+		}
+		if err == nil && !m.Open && len(mask) == 0 && !a.admit.admitsNoMore(t, d) {
+			err = checkRestricted(cmp.Or(a.node.State().Target(t.Name), t), d.Name)
 		}
 		if err == nil {
 			err = a.admit.admitHostsToLUN(ctx, cmp.Or(a.node.State().Target(t.Name), t), exports.LUN{Disk: d.ID, Mask: mask})
@@ -142,7 +148,7 @@ func (a targets) MapDisk(ctx context.Context, name string, m api.Mapping) (api.T
 	}
 	if err == nil {
 		warnNotApplied(ctx, before, a.node.State(), t.Name, m.Disk)
-		a.warnAboutExport(ctx, t.Name, m.Disk)
+		a.warnMistaken(ctx, t.Name, m.Disk)
 		a.admit.warnWithoutCHAP(ctx, t.Name, m.Disk)
 	}
 	return a.afterChange(ctx, t.Name, "mapped "+m.Disk, err)

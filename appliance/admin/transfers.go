@@ -78,15 +78,10 @@ func (a transfers) Receive(ctx context.Context, name string, ask api.Receive, fr
 	if err != nil {
 		return api.Disk{}, err
 	}
-	otherRules := len(ask.Initiators) > 0 || ask.Open || ask.Target+ask.LUN != "" || ask.Replica
-	if err := a.api.hosts.checkHost(ctx, ask.Host, otherRules, name); err != nil {
-		return api.Disk{}, err
+	request, err := requestedExport(ask)
+	if err == nil {
+		err = a.admit.check(ctx, &request, &disks.Disk{Name: name, Size: s.Header.Size, BlockSize: s.Header.BlockSize})
 	}
-	arriving := &disks.Disk{Name: name, Size: s.Header.Size, BlockSize: s.Header.BlockSize}
-	if err := checkUsableBy(a.node.State(), []string{targetName(ask.Host)}, arriving); err != nil {
-		return api.Disk{}, err
-	}
-	request, err := a.requestedExport(ctx, ask)
 	if err != nil {
 		return api.Disk{}, err
 	}
@@ -107,6 +102,12 @@ func (a transfers) Receive(ctx context.Context, name string, ask api.Receive, fr
 	if who.Role == api.Replica {
 		return a.receiveFromSender(ctx, name, who.Access, ask, g, s)
 	}
+	exported := s.Header.Since == "" && ask.Export || ask.Host != ""
+	if exported && a.node.State().Disk(name) == nil {
+		if _, err := a.admit.place(request, name, nil, g); err != nil {
+			return api.Disk{}, err
+		}
+	}
 	d, err := a.receiver.Receive(ctx, name, "", ask, g, s)
 	if err != nil {
 		return api.Disk{}, err
@@ -119,19 +120,16 @@ func (a transfers) Receive(ctx context.Context, name string, ask api.Receive, fr
 		a.warnOneCopy(ctx, name)
 		warnUncached(ctx, a.node.State(), d.ID)
 	}
-	if ask.Host != "" {
-		err = a.api.hosts.giveNewDisk(ctx, ask.Host, d)
-	} else if ask.Export && s.Header.Since == "" {
-		err = a.exportDisk(ctx, name, request, cmp.Or(g, a.storedGuard(name)))
-	}
-	if err != nil {
-		return api.Disk{}, err
+	if exported {
+		if err := a.admit.give(ctx, request, d, a.storedGuard(name)); err != nil {
+			return api.Disk{}, err
+		}
 	}
 	return a.api.diskNow(ctx, d)
 }
 
 // receiveFromSender is Receive for a token with the role replica. The stream may add a snapshot to a replica. It
-// changes the access rules of an existing replica only if the token's settings allow that.
+// changes the access rules of an existing replica only if the token's settings allow that, except that it always replaces renewed secrets.
 func (a transfers) receiveFromSender(ctx context.Context, name, sender string, ask api.Receive, g *grant.Rules, s *stream.Reader) (api.Disk, error) {
 	allowed := api.Receive{Replica: true, Scheme: ask.Scheme, Class: ask.Class, SealedClass: ask.SealedClass, Keep: ask.Keep, Needs: ask.Needs}
 	if !reflect.DeepEqual(ask, allowed) || s.Header.Snapshot == "" {
@@ -144,10 +142,12 @@ func (a transfers) receiveFromSender(ctx context.Context, name, sender string, a
 	}
 	ctx = meta.BindNames(ctx, d)
 	ctx = context.WithoutCancel(ctx) // the sender must not be able to skip the record of the arrival
-	if token, _ := a.node.State().AccessNamed(sender); token.FollowRules {
-		if err := storeGuard(ctx, a.node, name, g); err != nil {
-			return api.Disk{}, err
-		}
+	next := g
+	if token, _ := a.node.State().AccessNamed(sender); !token.FollowRules && g != nil {
+		next = cmp.Or(a.storedGuard(name), &grant.Rules{}).Renewed(g)
+	}
+	if err := storeGuard(ctx, a.node, name, next); err != nil {
+		return api.Disk{}, err
 	}
 	err = a.node.Submit(ctx, &metapb.NoteArrival{Disk: name, Snapshot: s.Header.Snapshot, Sender: sender,
 		Keep: uint32(cmp.Or(ask.Keep, disks.MaxKeep)), OtherRules: withOtherGuard(a.node, name, g) != nil})
@@ -157,9 +157,9 @@ func (a transfers) receiveFromSender(ctx context.Context, name, sender string, a
 	return a.api.diskNow(ctx, d)
 }
 
-// requestedExport parses and checks the export that a request to receive a disk asks for.
-func (a transfers) requestedExport(ctx context.Context, ask api.Receive) (w exportRequest, err error) {
-	w = exportRequest{target: ask.Target, open: ask.Open}
+// requestedExport returns the export that a request to receive a disk asks for.
+func requestedExport(ask api.Receive) (exportRequest, error) {
+	w := exportRequest{host: ask.Host, target: ask.Target, initiators: ask.Initiators, open: ask.Open, noExport: ask.Replica && ask.Host != ""}
 	if ask.LUN != "" {
 		n, err := strconv.ParseUint(ask.LUN, 10, 8)
 		if err != nil {
@@ -167,8 +167,7 @@ func (a transfers) requestedExport(ctx context.Context, ask api.Receive) (w expo
 		}
 		w.lun = new(uint16(n))
 	}
-	w.initiators, err = a.hostList(ctx, ask.Initiators)
-	return w, cmp.Or(err, checkOpen(ask.Open, false, w.initiators))
+	return w, nil
 }
 
 // storedGuard returns the stored access rules of a disk, or nil if it has none.
@@ -211,7 +210,7 @@ func guardOfStream(node *cluster.Node, h stream.Header, mayUseSource bool) (*gra
 // validAccess reports whether the access rules in a stream are valid. It makes the same checks as the
 // commands that set such rules for a target.
 func validAccess(x *grant.Rules) bool {
-	if len(x.Initiators) > exports.MaxACL || len(x.Accounts) > exports.MaxUsers+1 || len(x.Subnets) > exports.MaxSubnets {
+	if len(x.Initiators) > exports.MaxACL || len(x.Accounts) > exports.MaxUsers+1 || len(x.Subnets) > exports.MaxSubnets || len(x.Replaced) > grant.MaxReplaced {
 		return false
 	}
 	for _, names := range [][]string{x.Initiators, slices.DeleteFunc(slices.Collect(maps.Keys(x.Accounts)), func(who string) bool { return who == "" })} {

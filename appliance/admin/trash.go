@@ -118,7 +118,7 @@ func (a trash) RestoreTrash(ctx context.Context, entry string, r api.Restore) (a
 		return api.Restored{}, &api.Error{Kind: api.Invalid, Advice: "add --as NEW to restore it as a separate disk",
 			Message: fmt.Sprintf("%s would become a snapshot of disk %s, which a host cannot get", d.Name, out.Disk)}
 	}
-	if err := a.api.hosts.checkHost(ctx, r.Host, false, out.Disk); err != nil {
+	if err := a.admit.check(ctx, &exportRequest{host: r.Host, noExport: r.NoExport}, d); err != nil {
 		return api.Restored{}, err
 	}
 	cmd := &metapb.RestoreTrash{Entry: uint64(d.Trash.Number), Name: out.Disk, Snapshot: out.Snapshot}
@@ -137,7 +137,16 @@ func (a trash) RestoreTrash(ctx context.Context, entry string, r api.Restore) (a
 	if out.Snapshot == "" {
 		a.warnOneCopy(ctx, out.Disk)
 	}
-	return out, a.api.hosts.giveNewDisk(ctx, r.Host, &disks.Disk{ID: d.ID, Name: out.Disk})
+	restored := &disks.Disk{ID: d.ID, Name: out.Disk}
+	if r.Host == "" && !r.NoExport {
+		err = a.admit.giveBack(ctx, s, restored)
+	} else {
+		err = a.admit.giveToHost(ctx, r.Host, restored)
+	}
+	for _, x := range a.node.State().Exports(d.ID) {
+		out.Exports = append(out.Exports, api.Export(x))
+	}
+	return out, err
 }
 
 // updateRules applies a disk's present access rules to the entry with its earlier contents, because a host may have lost the disk since.

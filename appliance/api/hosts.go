@@ -119,11 +119,13 @@ type Mapping struct {
 	Disk       string
 	LUN        *uint16  // nil for the lowest free number
 	Initiators []string // the initiators and groups that see the LUN
-	Open       bool     // do not apply the stored access rules of the disk
+	Open       bool     // do not apply the stored access rules of the disk, and accept a target that does not restrict it
+	Force      bool     // use the LUN even if hosts may still send the writes of another disk to it
 }
 
 // MapDisk adds a disk to a target. A disk that was in no target gets its stored access rules again, unless m gives it
-// to other initiators or sets Open. MapDisk refuses a target to which these rules cannot be applied.
+// to other initiators or sets Open. MapDisk refuses a target to which these rules cannot be applied, and one that would show the disk
+// to hosts that nobody has named.
 func (c *Client) MapDisk(ctx context.Context, target string, m Mapping) (Target, error) {
 	return get[Target](ctx, c, "POST", targetPath(target)+"/luns", protocol.MapBody(m))
 }

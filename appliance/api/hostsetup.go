@@ -16,8 +16,7 @@ const (
 	Proxmox = "proxmox"
 )
 
-// Host is a machine, or a cluster of machines, that uses disks. It is a Group with a system, and with a CHAP account
-// at the targets of its disks.
+// Host is a machine, or a cluster of machines, that uses disks. It is a Group with a system and a CHAP secret.
 type Host struct {
 	Name       string     `json:"name" scope:"group"`
 	System     string     `json:"system" enum:"linux,windows,esxi,proxmox"`
@@ -61,6 +60,7 @@ type NewHost struct {
 	System     string   `json:"system" enum:"linux,windows,esxi,proxmox"`
 	Initiators []string `json:"initiators,omitempty" scope:"host" maxItems:"1024" doc:"one for each machine"`
 	Disks      []string `json:"disks,omitempty" scope:"exports" maxItems:"256" doc:"disks for the host; one that is open to all is closed to other initiators"`
+	Shared     bool     `json:"shared,omitempty" doc:"give the disks even if other hosts can write to them, and turn off their write caches"`
 	Force      bool     `json:"force,omitempty" doc:"close an open disk even if other initiators use it"`
 }
 
@@ -68,11 +68,12 @@ type NewHost struct {
 type HostChange struct {
 	AddDisks         []string `json:"add_disks,omitempty" scope:"exports" maxItems:"256" doc:"disks to give to the host"`
 	RemoveDisks      []string `json:"remove_disks,omitempty" scope:"exports" maxItems:"256" doc:"disks to take from the host; their data stays"`
-	RequireCHAP      []string `json:"require_chap,omitempty" scope:"exports" maxItems:"256" doc:"new or future disks; refuse if their targets are in use"`
+	RequireCHAP      []string `json:"require_chap,omitempty" scope:"exports" maxItems:"256" doc:"refuse if the host would get one of these disks without CHAP"`
 	AddInitiators    []string `json:"add_initiators,omitempty" scope:"-" maxItems:"1024"`
 	RemoveInitiators []string `json:"remove_initiators,omitempty" scope:"-" maxItems:"1024"`
 	System           string   `json:"system,omitempty" enum:"linux,windows,esxi,proxmox"`
 	RenewCHAP        bool     `json:"renew_chap,omitempty" doc:"replace the CHAP secret; the host must run its script again before its next login"`
+	Shared           bool     `json:"shared,omitempty" doc:"give the disks even if other hosts can write to them, and turn off their write caches"`
 	Force            bool     `json:"force,omitempty" doc:"make the change even if it takes a disk from an initiator that is logged in"`
 }
 

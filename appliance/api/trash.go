@@ -49,13 +49,17 @@ type TrashChange struct {
 // Restore is a request to restore an entry of the trash.
 type Restore struct {
 	As   string `json:"as,omitempty" scope:"disk" doc:"restore it as a disk of this name"`
-	Host string `json:"host,omitempty" scope:"group" doc:"host that gets the disk, with CHAP; default: the disk is not exported"`
+	Host string `json:"host,omitempty" scope:"group" doc:"host that gets the disk, with CHAP; default: a deleted disk returns to the hosts that it had"`
+
+	NoExport bool `json:"no_export,omitempty" doc:"do not return the disk to its hosts"`
 }
 
 // Restored names the result of a Restore.
 type Restored struct {
 	Disk     string `json:"disk"`
 	Snapshot string `json:"snapshot,omitempty" doc:"present if the contents before a rollback or shrink became a snapshot of their disk"`
+
+	Exports []Export `json:"exports,omitempty" doc:"where the disk is exported"`
 }
 
 // Emptied lists the entries that were deleted from the trash.
@@ -89,7 +93,7 @@ func (c *Client) TrashEntries(ctx context.Context) ([]TrashEntry, error) {
 	return get[[]TrashEntry](ctx, c, "GET", trashEntriesPath, nil)
 }
 
-// RestoreTrash takes an entry out of the trash. A restored disk is exported only to r.Host. Without r.As, the contents before a
+// RestoreTrash takes an entry out of the trash. A deleted disk returns to its targets, LUNs and hosts. Without r.As, the contents before a
 // rollback or shrink become a snapshot of their disk, if that disk still has the same name and scheme.
 func (c *Client) RestoreTrash(ctx context.Context, entry string, r Restore) (Restored, error) {
 	return get[Restored](ctx, c, "POST", trashEntriesPath+"/"+url.PathEscape(entry)+"/restore", r)

@@ -122,7 +122,7 @@ type NewDisk struct {
 	ReadOnly  bool    `json:"read_only,omitempty"`
 	Scheme    string  `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"default: the source's, mirror or stripe"`
 	Home      string  `json:"home,omitempty" scope:"-" doc:"the name of a node, auto, follow, or none (default); a clone has the home of its source"`
-	Target    string  `json:"target,omitempty" scope:"target" doc:"target for the disk, created if necessary; default: IQN_BASE:NAME"`
+	Target    string  `json:"target,omitempty" scope:"target" doc:"target for the disk, created if necessary; default: IQN_BASE:NAME, with a number if that exists"`
 	LUN       *uint16 `json:"lun,omitempty" doc:"0 to 255; default: the lowest free number, preferring one that no other disk has had"`
 	NoExport  bool    `json:"no_export,omitempty" doc:"do not map it to any target"`
 
@@ -130,8 +130,8 @@ type NewDisk struct {
 	SealedClass string `json:"sealed_class,omitempty" scope:"-" doc:"for a disk with parity, the class to which sealing moves the data; default: the same class"`
 
 	Host       string   `json:"host,omitempty" scope:"group" doc:"host that gets the disk, with CHAP; excludes initiators, open, no_export, target and lun"`
-	Initiators []string `json:"initiators,omitempty" scope:"host" doc:"initiators and groups for the target, which must be new and is deleted with the disk; default: the source's rules, else all"`
-	Open       bool     `json:"open,omitempty" doc:"a clone or copy does not inherit the access rules of its source"`
+	Initiators []string `json:"initiators,omitempty" scope:"host" doc:"initiators and groups for the target, which must be new and is deleted with the disk; default: the source's rules, else it is not exported"`
+	Open       bool     `json:"open,omitempty" doc:"export it to every initiator that may log in to the target, and ignore the access rules of its source"`
 
 	Labels map[string]string `json:"labels,omitempty" scope:"-" doc:"at most 16; a clone or copy does not inherit the labels of its source"`
 }

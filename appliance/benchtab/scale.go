@@ -159,7 +159,7 @@ func (c *scaleCluster) prepare(ctx context.Context, nodes int, w workload) error
 		c.diskBytes, c.env = c.size/int64(nodes*homesPerNode), []string{"PETAL_ADMIN=" + c.nodeFile(i, "admin.sock")}
 		for range homesPerNode {
 			name := fmt.Sprint("disk", len(c.sessions))
-			if _, err := c.run(ctx, fmt.Sprintf("%s disk create %s --size %dB --home n%d", binary, name, c.diskBytes, i+1)); err != nil {
+			if _, err := c.run(ctx, fmt.Sprintf("%s disk create %s --size %dB --home n%d --open", binary, name, c.diskBytes, i+1)); err != nil {
 				return err
 			}
 			c.sessions = append(c.sessions, strings.Replace(url, ":demo/", ":"+name+"/", 1))

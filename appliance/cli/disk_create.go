@@ -13,12 +13,12 @@ import (
 )
 
 var diskCreateCommand = spec{
-	name: "create", usage: "create a disk and export it", args: "NAME", must: "--size SIZE",
+	name: "create", usage: "create a disk, and give it to a host", args: "NAME", must: "--size SIZE",
 	description: `Creates an empty disk. It is thin-provisioned, so it takes space only as it is written.
 
-The disk is exported as a LUN of the target IQN_BASE:NAME. With --host, only that host can
-use it, and must log in with CHAP. Without --host or --allow, every initiator can use it
-until "petal host set HOST --add-disk NAME" gives it to a host.`,
+With --host, only that host can use the disk, and must log in with CHAP. The disk gets the
+target IQN_BASE:NAME, with a number added if that exists. Without --host, --allow or --open,
+nobody can use it until "petal host set HOST --add-disk NAME" gives it to a host.`,
 	flags: nodeFlags(append([]cli.Flag{
 		&cli.StringFlag{Name: "size", Usage: "`SIZE` such as 10GiB, 10G or 10GB (GiB and G mean 2^30 bytes, GB means 10^9)"},
 		&cli.IntFlag{Name: "block-size", Usage: "logical block size in `BYTES`, 512 or 4096", Value: 512},
@@ -50,7 +50,7 @@ func initiatorsFlag() cli.Flag {
 
 func openFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "open",
-		Usage: "do not inherit the source disk's access rules; every initiator that may log in to the target can use the disk"}
+		Usage: "let every initiator use it, or with --target all that may log in there; the rules of its source do not apply"}
 }
 
 // placeFlags returns the flags that determine where a new disk is exported, and to which hosts.
@@ -131,10 +131,15 @@ func (c *call) createDisk(req api.NewDisk) (err error) {
 
 // showMade prints a disk that the command has made, and has given to a host unless that is empty.
 func (c *call) showMade(d api.Disk, err error, host string) error {
-	if err = show(c, d, err, showNewDisk); err == nil {
+	if err = show(c, d, err, showNewDisk); err != nil {
+		return err
+	}
+	if len(d.Exports) == 0 && !d.Replica && !c.Bool("no-export") {
+		c.sayHowToReach("", d.Name)
+	} else {
 		c.sayHowToConnect(host, d.Name)
 	}
-	return err
+	return nil
 }
 
 // isLossy reports whether the health of a disk shows lost data of any kind.
@@ -154,9 +159,7 @@ func (c *call) applyExportFlags(req *api.NewDisk) (err error) {
 	if req.Open = c.Bool("open"); req.Open && (c.Bool("no-export") || c.IsSet("allow")) {
 		return c.misuse("--open contradicts --allow and --no-export", "leave one of them out")
 	}
-	// Refuse an empty --allow, because it would admit every initiator. An unset variable in a script can produce
-	// such a value.
-	if slices.Contains(c.list("allow"), "") {
+	if slices.Contains(c.list("allow"), "") { // an unset variable in a script
 		return c.misuse("--allow is empty", "give the names of initiators, separated by commas")
 	}
 	if c.IsSet("host") && (req.Open || c.Bool("no-export") || slices.ContainsFunc([]string{"allow", "target", "lun"}, c.IsSet)) {

@@ -55,12 +55,13 @@ var hostAddCommand = spec{
 initiators" lists the names that have recently tried to log in. Afterwards, "petal host
 script" prints the commands to run on the host.
 
-A disk that is open to all is closed to other initiators. Initiators that a disk's access
-rules name keep their access. The command can be repeated.`,
+A disk that is open to all is closed to other initiators. One that other hosts can write to
+needs --shared. The command can be repeated.`,
 	flags: nodeFlags(
 		&cli.StringFlag{Name: "system", Usage: "the host runs `SYSTEM`: linux, windows, esxi or proxmox"},
 		&cli.StringSliceFlag{Name: "initiator", Usage: "the iSCSI `NAME` of each machine"},
 		&cli.StringSliceFlag{Name: "disk", Usage: "give it `DISK`"},
+		sharedFlag(),
 		&cli.BoolFlag{Name: "force", Usage: "close an open disk even if other initiators use it"},
 	),
 	run: func(c *call) error {
@@ -69,9 +70,14 @@ rules name keep their access. The command can be repeated.`,
 			return err
 		}
 		h, err := c.node().Hosts().Add(c.ctx(),
-			api.NewHost{Name: c.arg(0), System: system, Initiators: c.list("initiator"), Disks: c.list("disk"), Force: c.Bool("force")})
+			api.NewHost{Name: c.arg(0), System: system, Initiators: c.list("initiator"), Disks: c.list("disk"),
+				Shared: c.Bool("shared"), Force: c.Bool("force")})
 		return showChangedHost(c, h, err, true)
 	},
+}
+
+func sharedFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "shared", Usage: "give it a disk that other hosts keep; they need a cluster file system"}
 }
 
 func hostSystem(c *call) (string, error) {
@@ -98,6 +104,7 @@ var hostSetCommand = spec{
 After adding a disk or an initiator, run the host's script again.`,
 	flags: nodeFlags(
 		&cli.StringSliceFlag{Name: "add-disk", Usage: "give it `DISK`"},
+		sharedFlag(),
 		&cli.StringSliceFlag{Name: "remove-disk", Usage: "take `DISK` from it"},
 		&cli.StringSliceFlag{Name: "add-initiator", Usage: "add the machine with the iSCSI `NAME`"},
 		&cli.StringSliceFlag{Name: "remove-initiator", Usage: "remove the machine with the iSCSI `NAME`"},
@@ -110,7 +117,7 @@ After adding a disk or an initiator, run the host's script again.`,
 
 func runHostSet(c *call) (err error) {
 	change := api.HostChange{AddDisks: c.list("add-disk"), RemoveDisks: c.list("remove-disk"), AddInitiators: c.list("add-initiator"),
-		RemoveInitiators: c.list("remove-initiator"), RenewCHAP: c.Bool("renew-chap"), Force: c.Bool("force")}
+		RemoveInitiators: c.list("remove-initiator"), RenewCHAP: c.Bool("renew-chap"), Shared: c.Bool("shared"), Force: c.Bool("force")}
 	if !slices.ContainsFunc([]string{"add-disk", "remove-disk", "add-initiator", "remove-initiator", "system", "renew-chap"}, c.IsSet) {
 		return c.misuse("there is nothing to change", "`petal help host set` lists the options")
 	}

@@ -24,7 +24,7 @@ func hostFlag() cli.Flag {
 // host returns the host that --host names, or "" without that flag. It may add this machine as a host.
 func (c *call) host() (string, error) {
 	name := c.String("host")
-	if c.IsSet("host") && name == "" { // an unset variable in a script must not create an open disk
+	if c.IsSet("host") && name == "" { // an unset variable in a script must not go unnoticed
 		return "", c.misuse("--host is empty", "name a host, or leave the flag out")
 	}
 	if name != thisMachine {

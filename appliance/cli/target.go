@@ -126,7 +126,7 @@ func runTargetShow(c *call) error {
 	return c.targetResult(c.node().Target(c.ctx(), c.arg(0)))
 }
 
-var targetCreateCommand = spec{name: "create", usage: "create a target without LUNs", args: "IQN", flags: nodeFlags(), run: runTargetCreate}
+var targetCreateCommand = spec{name: "create", usage: "create an empty target that admits nobody yet", args: "IQN", flags: nodeFlags(), run: runTargetCreate}
 
 func runTargetCreate(c *call) error {
 	return c.targetResult(c.node().CreateTarget(c.ctx(), c.arg(0)))

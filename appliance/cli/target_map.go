@@ -15,15 +15,17 @@ var targetMapCommand = spec{
 	description: `A host may mistake a new disk for an earlier disk that had the same LUN. Without --lun,
 petal therefore chooses a LUN that was never used. It reuses a LUN in two cases: when no
 unused LUN is left, and when the target has no disks and no sessions. Even then, it avoids
-a LUN that was unmapped with --force.
+a LUN that was unmapped while a host may have used it; naming that one needs --force.
 
 A disk that was restored or unmapped gets its stored access rules again: its initiators become
 the LUN's mask, and an empty target gets its CHAP accounts and subnets. A target that has other
-disks and lacks those is refused. To give the disk to other initiators, name them with --allow.`,
+disks and lacks those is refused. To give the disk to other initiators, name them with --allow.
+Without --allow or --open, a target is also refused if it admits all, or masks its other LUNs.`,
 	flags: nodeFlags(
 		&cli.IntFlag{Name: "lun", Usage: "use LUN `N`, 0 to 255", DefaultText: "the lowest free number", Value: -1},
 		&cli.StringSliceFlag{Name: "allow", Usage: "show the LUN only to `INITIATOR|GROUP`[,...]", DefaultText: "all that may log in"},
-		&cli.BoolFlag{Name: "open", Usage: "do not apply the disk's stored access rules"},
+		&cli.BoolFlag{Name: "open", Usage: "show the LUN to all that may log in, whatever rules the disk has stored"},
+		&cli.BoolFlag{Name: "force", Usage: "use --lun even if hosts may still send the writes of another disk there"},
 	),
 	run: runTargetMap,
 }
@@ -37,7 +39,7 @@ func runTargetMap(c *call) error {
 	if err != nil {
 		return err
 	}
-	m := api.Mapping{Disk: c.arg(1), LUN: lun, Open: c.Bool("open")}
+	m := api.Mapping{Disk: c.arg(1), LUN: lun, Open: c.Bool("open"), Force: c.Bool("force")}
 	if to != nil {
 		m.Initiators = *to
 	}

@@ -82,12 +82,14 @@ var trashRestoreCommand = spec{
 the trash has only one entry of that disk.
 
 A deleted disk returns with its identity and its snapshots. Its policies protect it again, but
-it is in no other schedule, replication or backup plan. It is exported only with --host.
+it is in no other schedule, replication or backup plan.
+It returns to its hosts, whose saved logins work again, unless you give --host or --no-export.
 
 The contents before a rollback or a shrink return as a snapshot of the disk, to which you
 can then roll back. The present contents of the disk do not change. With --as, they return
 as a separate disk. That can require --host if the disk's access rules have changed since.`,
-	flags: nodeFlags(&cli.StringFlag{Name: "as", Usage: "restore it as the disk `NEW`"}, hostFlag()),
+	flags: nodeFlags(&cli.StringFlag{Name: "as", Usage: "restore it as the disk `NEW`"}, hostFlag(),
+		&cli.BoolFlag{Name: "no-export", Usage: "do not return it to its hosts"}),
 	run: func(c *call) error {
 		if c.IsSet("as") && c.String("as") == "" {
 			return c.misuse("--as is empty", "give the name of the new disk")
@@ -96,14 +98,18 @@ as a separate disk. That can require --host if the disk's access rules have chan
 		if err != nil {
 			return err
 		}
-		x, err := c.node().RestoreTrash(c.ctx(), c.arg(0), api.Restore{As: c.String("as"), Host: host})
+		x, err := c.node().RestoreTrash(c.ctx(), c.arg(0), api.Restore{As: c.String("as"), Host: host, NoExport: c.Bool("no-export")})
 		if x.Snapshot != "" {
 			return c.line(x, err, "restored snapshot %s@%s; `petal snapshot rollback %[1]s@%[2]s` returns the disk to it", x.Disk, x.Snapshot)
 		}
 		if err := c.line(x, err, "restored disk %s; it is in no schedule, replication or backup plan, except those of policies", x.Disk); err != nil {
 			return err
 		}
-		c.sayHowToReach(host, x.Disk)
+		if host != "" || len(x.Exports) == 0 {
+			c.sayHowToReach(host, x.Disk)
+		} else if !c.Bool("json") {
+			c.say("its hosts have it again, as %s", exports(x.Exports))
+		}
 		return nil
 	},
 }

@@ -116,7 +116,7 @@ func testModes(t *testing.T, p *petal, c client) {
 func testForeign(t *testing.T, p *petal, c client) {
 	ctx, other := t.Context(), p.serve(t, Config{Prefix: "other"})
 	const lookalike = "foreign-data-123456"
-	c.ok(p.CreateDisk(ctx, api.NewDisk{Name: lookalike, Size: mib}))
+	c.ok(p.CreateDisk(ctx, api.NewDisk{Name: lookalike, Size: mib, Open: true}))
 	theirs, ours := other.create("v", mib, "", nil), c.create("v", mib, "", nil)
 	c.ok(p.CreateSnapshots(ctx, api.NewSnapshots{Disks: []string{ours}, Name: "monday"}))
 	snapshot := other.snapshot("s", theirs)

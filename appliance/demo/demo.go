@@ -265,7 +265,7 @@ func (d *Demo) CreateDisk(ctx context.Context, bytes uint64, scheme string) (exi
 		return nil, err
 	}
 	client.OnWarning = func(text string) { d.conf.Say("petal: %s", text) }
-	if _, err := client.CreateDisk(ctx, api.NewDisk{Name: Disk, Size: bytes, Scheme: scheme, Target: Target, LUN: new(uint16)}); err != nil {
+	if _, err := client.CreateDisk(ctx, api.NewDisk{Name: Disk, Size: bytes, Scheme: scheme, Target: Target, LUN: new(uint16), Open: true}); err != nil {
 		return nil, err
 	}
 	return nil, d.waitTarget(ctx)

@@ -20,7 +20,8 @@ func (e *Exporter) rights(x *exportedTarget) (target.Target, error) {
 	if err != nil {
 		return target.Target{}, err
 	}
-	out := target.Target{Device: x.device, ACL: e.state.Initiators(t.ACL...), Closed: len(t.ACL) > 0, Subnets: t.Subnets, CHAP: chapOf(chap),
+	unfinished := len(t.LUNs) == 0 && t.OpenToAll(exports.LUN{}) // a session would outlast the CHAP accounts that such a target may get next
+	out := target.Target{Device: x.device, ACL: e.state.Initiators(t.ACL...), Closed: len(t.ACL) > 0 || unfinished, Subnets: t.Subnets, CHAP: chapOf(chap),
 		Offered: func(tag uint16) bool { return offeredAt(t, tag) }}
 	for _, u := range t.Users {
 		if chap, err = e.node.Targets.DecryptCHAPUser(t.Name, u); err != nil {

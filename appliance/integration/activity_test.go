@@ -54,7 +54,7 @@ func TestActivity(t *testing.T) {
 	}
 	l.finish()
 	d.well("disk", "rename", "demo", "renamed")
-	if _, err := d.clientOf(2).CreateDisk(t.Context(), api.NewDisk{Name: "audited", Size: 1 << 20}); err != nil {
+	if _, err := d.clientOf(2).CreateDisk(t.Context(), api.NewDisk{Name: "audited", Size: 1 << 20, Open: true}); err != nil {
 		t.Fatal(err)
 	}
 	records := d.client().Records()

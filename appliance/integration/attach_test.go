@@ -94,7 +94,7 @@ func kernelAttach(t *testing.T, d *demo, a, b *guest) {
 	a.refuses(t, "petal detach lone 3</dev/disk/petal/lone", 5, "in use by process", "(petal)")
 	a.must(t, "petal detach lone")
 	d.wantUnexported("lone")
-	d.well("disk", "create", "taken", "--size", "16MiB")
+	d.well("disk", "create", "taken", "--open", "--size", "16MiB")
 	b.must(t, "iscsiadm -m discovery -t sendtargets -p "+d.portal(2)+" && login taken "+d.portal(2))
 	a.refuses(t, "petal attach taken", 5, "in use by "+b.name)
 	b.must(t, "logout")
@@ -207,7 +207,7 @@ func attachInUse(t *testing.T, d *demo, a, _ *guest) {
 func attachLUNs(t *testing.T, d *demo, a, _ *guest) {
 	const target = "iqn.2026-11.petal:many"
 	for _, disk := range []string{"l0", "l1", "l2"} {
-		d.well("disk", "create", disk, "--size", "16MiB", "--target", target)
+		d.well("disk", "create", disk, "--open", "--size", "16MiB", "--target", target)
 	}
 	d.well("target", "group", "add", "web", a.name)
 	d.well("target", "acl", target, "--add", "web")
@@ -229,8 +229,8 @@ func attachLUNs(t *testing.T, d *demo, a, _ *guest) {
 
 // attachHost attaches disks of `petal host add`, without the host's script. A remembered disk keeps its secret.
 func attachHost(t *testing.T, d *demo, _, b *guest) {
-	d.well("disk", "create", "p-given", "--size", "16MiB")
-	d.well("disk", "create", "p-more", "--size", "16MiB", "--target", "iqn.2026-11.petal:p-given")
+	d.well("disk", "create", "p-given", "--open", "--size", "16MiB")
+	d.well("disk", "create", "p-more", "--open", "--size", "16MiB", "--target", "iqn.2026-11.petal:p-given")
 	d.well("host", "add", "p-host", "--system", "linux", "--initiator", b.name, "--disk", "p-given,p-more")
 	b.must(t, "petal attach p-given p-more --no-grant && "+fill("p-given")+" && petal detach p-given --remember && petal detach p-more")
 	b.must(t, "PETAL_NODE="+d.dashboard(9)+" petal attach p-given && "+holds("p-given")+" && petal detach p-given")
@@ -242,10 +242,10 @@ func attachHost(t *testing.T, d *demo, _, b *guest) {
 
 // attachNames checks that a name never leads to the wrong disk.
 func attachNames(t *testing.T, d *demo, a, _ *guest) {
-	d.well("disk", "create", "old", "--size", "16MiB")
+	d.well("disk", "create", "old", "--open", "--size", "16MiB")
 	a.must(t, "petal attach old && "+fill("old")+" && cp /tmp/old /tmp/new")
 	d.well("disk", "rename", "old", "new")
-	d.well("disk", "create", "old", "--size", "32MiB", "--target", "iqn.2026-11.petal:other", "--read-only")
+	d.well("disk", "create", "old", "--open", "--size", "32MiB", "--target", "iqn.2026-11.petal:other", "--read-only")
 	a.refuses(t, "petal attach new", 5, "earlier name old")
 	a.refuses(t, "petal attach old", 5, "an earlier disk")
 	a.must(t, "petal detach old --remember && petal attach new && "+holds("new"))
@@ -304,7 +304,7 @@ END
 
 func attachNodeDown(t *testing.T, d *demo, a, _ *guest) {
 	eventually(t, healLimit, "all three nodes vote", func() bool { return len(d.status().Cluster.Voters) == 3 })
-	d.well("disk", "create", "early", "--size", "16MiB")
+	d.well("disk", "create", "early", "--open", "--size", "16MiB")
 	d.well("disk", "create", "late", "--size", "16MiB", "--no-export")
 	a.must(t, "petal attach early && "+fill("early"))
 	d.play("kill", 3)
@@ -329,7 +329,7 @@ func BenchmarkAttach(b *testing.B) {
 	var disks []string
 	for i := range 20 {
 		disks = append(disks, fmt.Sprint("d", i))
-		d.well("disk", "create", disks[i], "--size", "16MiB")
+		d.well("disk", "create", disks[i], "--open", "--size", "16MiB")
 	}
 	measure := func(what, script string) {
 		g.must(b, "udevadm settle")

@@ -34,7 +34,7 @@ journal = "256MiB"
 END
 systemctl enable --now petal
 petal disk create data --size 64MiB --no-export
-petal disk create once --size 64MiB
+petal disk create once --open --size 64MiB
 echo a-secret-of-hosts >secret
 petal attach data once
 petal target chap iqn.2026-11.petal:data --user host --secret-file secret

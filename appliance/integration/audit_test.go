@@ -44,7 +44,7 @@ func TestTokenFromUseToRemoval(t *testing.T) {
 	if err := os.WriteFile(image, data, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	d.well("disk", "import", "--format", "raw", image, "data")
+	d.well("disk", "import", "--open", "--format", "raw", image, "data")
 	_, created := ci.CreateDisk(ctx, api.NewDisk{Name: "small", Size: 1 << 20, NoExport: true})
 	_, mapped := ci.MapLUN(ctx, "iqn.2026-11.petal:data", nil, "small")
 	_, cut := ci.CreateSnapshots(ctx, api.NewSnapshots{Disks: []string{"data"}, Name: "s"})

@@ -126,7 +126,7 @@ func TestBackup(t *testing.T) {
 		}
 	}
 
-	d.well("disk", "create", "log", "--size", "1MiB")
+	d.well("disk", "create", "log", "--open", "--size", "1MiB")
 	write(1, "first")
 	refused("cannot write to", "backup", "store", "add", "near", filepath.Join(near.store[0], "absent"), "--recipient", near.recipient)
 	d.well(near.add("near")...)
@@ -188,7 +188,7 @@ func TestBackupSenderKilled(t *testing.T) {
 	server := s3test.StartSeaweed(t, testenv.Need(t, testenv.Weed))
 	d, v := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "1MiB"), newVault(t, server)
 	d.awaitVoters(3)
-	d.well("disk", "create", "log", "--size", "1MiB")
+	d.well("disk", "create", "log", "--open", "--size", "1MiB")
 	d.well(newVault(t, nil).add("shared")...)          // all nodes see the same directory
 	d.well(append(v.add("far"), "--limit", "1GiB")...) // the limit makes the first node the sender
 	d.well("backup", "set", "demo,log", "--to", "far", "--every", "30d", "--keep", "30d", "--lock")
@@ -259,7 +259,7 @@ func TestBackupsOnSeveralNodes(t *testing.T) {
 	server := s3test.Start(t)
 	d, v := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "1MiB"), newVault(t, server)
 	d.awaitVoters(3)
-	d.well("disk", "create", "data", "--size", "1MiB", "--home", "n3")
+	d.well("disk", "create", "data", "--open", "--size", "1MiB", "--home", "n3")
 	d.well(v.add("far")...)
 	d.well("backup", "set", "data", "--to", "far", "--every", "366d")
 	d.awaitPlan(1, "far", "the first backup", backedUp)

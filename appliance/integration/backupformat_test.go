@@ -19,7 +19,7 @@ func TestOlderVersionReadsBackups(t *testing.T) {
 func olderVersionReadsBackups(t *testing.T, release testenv.Tool) {
 	old, n, v := testenv.Need(t, release), startNode(t, ""), newVault(t, nil)
 	want := bytes.Repeat([]byte("contents"), 8192)
-	n.wants(t, 0, "", "disk", "import", "--format", "raw", fileWith(t, string(want)), "data")
+	n.wants(t, 0, "", "disk", "import", "--open", "--format", "raw", fileWith(t, string(want)), "data")
 	n.wants(t, 0, "", v.add("nas")...)
 	n.wants(t, 0, "", "backup", "set", "data", "--to", "nas", "--every", "366d")
 	for range 3 {

@@ -22,7 +22,7 @@ func TestFullBackupStore(t *testing.T) {
 	t.Cleanup(func() { syscall.Unmount(v.store[0], syscall.MNT_DETACH) })
 	data := make([]byte, 1<<20)
 	rand.Read(data)
-	n.wants(t, 0, "", "disk", "import", "--format", "raw", fileWith(t, string(data)), "data")
+	n.wants(t, 0, "", "disk", "import", "--open", "--format", "raw", fileWith(t, string(data)), "data")
 	n.wants(t, 0, "", v.add("nas")...)
 	n.wants(t, 0, "", "backup", "set", "data", "--to", "nas", "--every", "366d")
 	n.wants(t, 0, "", "backup", "now", "data")

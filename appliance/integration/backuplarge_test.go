@@ -212,7 +212,7 @@ func TestBackupLarge(t *testing.T) {
 	empty := startDemo(t, t.TempDir(), "--size", "1MiB", "--set", `cache.size="64MiB"`)
 	took, peak := empty.timeCommand(v.restore("demo", "restored")...)
 	empty.well("target", "create", "iqn.2026-11.petal:restored")
-	empty.well("target", "map", "iqn.2026-11.petal:restored", "restored")
+	empty.well("target", "map", "iqn.2026-11.petal:restored", "restored", "--open")
 	t.Logf("restore: %v, with at most %d MiB of memory", took, peak>>20)
 	restored := empty.diskNamed(1, "restored")
 	if restored.Capacity != p.disk.Capacity || peak > 256<<20 {

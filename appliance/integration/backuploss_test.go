@@ -30,7 +30,7 @@ func startBackedUp(t *testing.T) *backedUpNode {
 	s := &backedUpNode{t: t, vault: newVault(t, nil), second: t.TempDir(), contents: make([]byte, 8<<20)}
 	s.node = startNode(t, fmt.Sprintf(brick+brick, t.TempDir(), s.second))
 	rand.NewChaCha8([32]byte{}).Read(s.contents)
-	s.want(0, "", "disk", "import", fileWith(t, string(s.contents)), "data", "--format", "raw", "--scheme", "stripe")
+	s.want(0, "", "disk", "import", fileWith(t, string(s.contents)), "data", "--format", "raw", "--scheme", "stripe", "--open")
 	s.want(0, "", s.vault.add("s")...)
 	s.want(0, "", "backup", "set", "data", "--to", "s", "--every", "366d", "--keep", "366d")
 	s.want(0, "", "backup", "now", "data")

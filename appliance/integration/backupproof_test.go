@@ -113,7 +113,7 @@ func TestProofOnSeveralNodes(t *testing.T) {
 	testenv.Long(t)
 	d, v := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "1MiB"), newVault(t, nil)
 	d.awaitVoters(3)
-	d.well("disk", "create", "data", "--size", "1MiB", "--home", "n3")
+	d.well("disk", "create", "data", "--open", "--size", "1MiB", "--home", "n3")
 	d.well(v.add("nas")...)
 	d.well("backup", "set", "data", "--to", "nas", "--every", "366d")
 	found := func(node, findings int) {

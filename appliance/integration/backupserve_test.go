@@ -54,7 +54,7 @@ func TestServedBackup(t *testing.T) {
 	testenv.Long(t)
 	n, v := startNode(t, ""), newVault(t, nil)
 	want := bytes.Repeat([]byte("contents"), 8192)
-	n.wants(t, 0, "", "disk", "import", "--format", "raw", fileWith(t, string(want)), "data")
+	n.wants(t, 0, "", "disk", "import", "--open", "--format", "raw", fileWith(t, string(want)), "data")
 	n.wants(t, 0, "", v.add("nas")...)
 	n.wants(t, 0, "", "backup", "set", "data", "--to", "nas", "--every", "366d")
 	n.wants(t, 0, "", "backup", "now", "data")
@@ -100,7 +100,7 @@ func TestKernelServedBackup(t *testing.T) {
 	d := startDemo(t, t.TempDir())
 	g := startGuest(t, root, 1)
 	for _, name := range []string{"ext4", "xfs"} {
-		d.well("disk", "create", name, "--size", "512MiB")
+		d.well("disk", "create", name, "--open", "--size", "512MiB")
 	}
 	// The first file is flushed from the journal, so that a mount without a replay finds it. The second is only in the journal.
 	g.must(t, "iscsiadm -m discovery -t sendtargets -p "+d.portal(1)+" && login ext4 "+d.portal(1)+" && login xfs "+d.portal(1)+` &&

@@ -31,7 +31,7 @@ func TestChains(t *testing.T) {
 	testenv.Long(t)
 	kills := testenv.Scale(2, 15) // their snapshots and clones nearly fill a family
 	d, names := startCluster(t, t.TempDir(), "--size", "64MiB"), []string{"demo", "log"}
-	d.well("disk", "create", "log", "--size", "64MiB")
+	d.well("disk", "create", "log", "--open", "--size", "64MiB")
 	acknowledged, stop := d.writeChains(names)
 	type bounds struct{ before, after [chains]uint64 }
 	var cuts []bounds
@@ -68,7 +68,7 @@ func TestChains(t *testing.T) {
 	for i, cut := range cuts {
 		var clones []*initiator.Disk
 		for _, name := range names {
-			d.well("snapshot", "clone", fmt.Sprint(name, "@s", i), fmt.Sprint(name, i))
+			d.well("snapshot", "clone", fmt.Sprint(name, "@s", i), fmt.Sprint(name, i), "--open")
 			clones = append(clones, d.diskNamed(1+i%4, fmt.Sprint(name, i)))
 		}
 		for chain := range chains {

@@ -50,7 +50,7 @@ func TestClasses(t *testing.T) {
 
 	const size = 64 << 20
 	file, data := randomImage(t, size)
-	d.well("disk", "import", "--format", "raw", file, "data", "--scheme", "parity:2+1", "--class", "ssd", "--sealed-class", "hdd")
+	d.well("disk", "import", "--open", "--format", "raw", file, "data", "--scheme", "parity:2+1", "--class", "ssd", "--sealed-class", "hdd")
 	awaitUsed := func(what string, ok func(ssd, hdd uint64) bool) {
 		t.Helper()
 		used := map[string]uint64{}
@@ -100,7 +100,7 @@ func TestReplicaClass(t *testing.T) {
 			t.Fatalf("replica %s is in class %q, want %s: %v", name, d.Class, class, err)
 		}
 	}
-	first.do("disk create data --size 1MiB")
+	first.do("disk create data --open --size 1MiB")
 	for _, bad := range []api.NewReplication{{Class: "a b"}, {SealedClass: "hdd"}} {
 		bad.Disks, bad.To, bad.Keep = []string{"data"}, []string{second.address}, 1
 		bad.Token = second.do("access create other" + bad.SealedClass + " --role replica").stdout
@@ -155,7 +155,7 @@ func TestJournalPath(t *testing.T) {
 	n, fast := startNode(t, fmt.Sprintf("[[brick]]\npath = %q\n", t.TempDir())), t.TempDir()
 	petal := func(args ...string) string { return n.ask(t, args...) }
 	file, data := randomImage(t, 1<<20)
-	petal("disk", "import", "--format", "raw", file, "data")
+	petal("disk", "import", "--open", "--format", "raw", file, "data")
 	restart := func(old, key string) api.Status {
 		t.Helper()
 		n.kill()

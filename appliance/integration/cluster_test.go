@@ -518,7 +518,7 @@ func TestMembership(t *testing.T) {
 	d.play("kill", 2, 3, 4)
 	eventually(t, healLimit, "the node misses the others", func() bool { return !d.status().Cluster.Quorum })
 	began := time.Now()
-	o := d.petal("disk", "create", "late", "--size", "1GiB")
+	o := d.petal("disk", "create", "late", "--open", "--size", "1GiB")
 	if took := time.Since(began); o.status != 7 || took > within(2*time.Second) || !strings.Contains(o.stderr, "no quorum") {
 		t.Errorf("without quorum: status %d after %v\n%s", o.status, took, o.stderr)
 	}

@@ -47,7 +47,7 @@ func conformance(t *testing.T, n *node) {
 	if len(tests) < 230 {
 		t.Errorf("iscsi-test-cu lists %d tests, want at least 230", len(tests))
 	}
-	if _, err := n.client().CreateDisk(context.Background(), api.NewDisk{Name: disk4Kn, Size: 1 << 30, BlockSize: 4096}); err != nil {
+	if _, err := n.client().CreateDisk(context.Background(), api.NewDisk{Name: disk4Kn, Size: 1 << 30, BlockSize: 4096, Open: true}); err != nil {
 		t.Fatal(err)
 	}
 	queue := make(chan string)

@@ -152,7 +152,7 @@ func wantPathWarnings(d *demo, g *guest, b *browser) {
 // wantScriptRepeatable runs a later script, with a second disk and a name that would be a command if it were not quoted.
 func wantScriptRepeatable(d *demo, g *guest) {
 	t, name := d.t, "iqn.2026-11.example:$(touch /tmp/hit)`touch /tmp/hit`'; touch /tmp/hit; '"+hostile
-	_, err := d.client().CreateDisk(t.Context(), api.NewDisk{Name: "logs", Size: 1 << 20, Target: "iqn.2026-11.petal:data"})
+	_, err := d.client().CreateDisk(t.Context(), api.NewDisk{Name: "logs", Size: 1 << 20, Target: "iqn.2026-11.petal:data", Open: true})
 	if err == nil {
 		_, err = d.client().Hosts().Change(t.Context(), "web", api.HostChange{AddInitiators: []string{name}})
 	}

@@ -68,7 +68,7 @@ func (d *demo) importRandom(name, scheme string) {
 	if err := os.WriteFile(file, data, 0o600); err != nil {
 		d.t.Fatal(err)
 	}
-	d.well("disk", "import", "--format", "raw", file, name, "--scheme", scheme)
+	d.well("disk", "import", "--open", "--format", "raw", file, name, "--scheme", scheme)
 }
 
 func (d *demo) dataURL() string { return "iscsi://" + d.portal(1) + "/iqn.2026-11.petal:data/0" }
@@ -135,7 +135,7 @@ func conversionKeepsReplication(t *testing.T, otherProgram string) {
 	first, second := startDemo(t, t.TempDir(), "--nodes", "3"), startDemoOf(t, otherProgram, t.TempDir())
 	first.importRandom("template", "mirror")
 	first.well("snapshot", "create", "template", "--name", "gold")
-	first.well("snapshot", "clone", "template@gold", "data")
+	first.well("snapshot", "clone", "template@gold", "data", "--open")
 	load := startLoad(t, first.dataURL(), "--size", "1MiB", scaledLoad())
 	relay := first.replicateTo(second)
 	if sent := first.replicate("full", relay, second); sent < randomBytes*3/4 {

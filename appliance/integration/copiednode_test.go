@@ -76,7 +76,7 @@ func TestCopiedNodeStays(t *testing.T) {
 	c := copyLastNode(t, d)
 	c.start()
 	wantAlreadyRunning(t, filepath.Join(d.dir, "n4", "petal.toml"), "127.0.1.7:")
-	d.well("disk", "create", "later", "--size", "64MiB")
+	d.well("disk", "create", "later", "--open", "--size", "64MiB")
 	eventually(t, healLimit, "the copy follows the cluster", func() bool {
 		_, err := api.NewClient(filepath.Join(c.dir, "admin.sock")).Disk(t.Context(), "later")
 		return err == nil

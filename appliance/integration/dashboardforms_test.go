@@ -36,7 +36,7 @@ func TestDashboardForms(t *testing.T) {
 	b.choose("Disks")
 	b.fill("Search the disks", "we")
 	b.says(".pager", "1 to 2 of 2")
-	if _, err := c.CreateDisk(ctx, api.NewDisk{Name: "west", Size: 1 << 20}); err != nil {
+	if _, err := c.CreateDisk(ctx, api.NewDisk{Name: "west", Size: 1 << 20, Open: true}); err != nil {
 		t.Fatal(err)
 	}
 	b.says(".pager", "1 to 3 of 3")

@@ -42,7 +42,7 @@ func (d *demo) furnish() {
 	must(c.Hosts().Add(ctx, api.NewHost{Name: "db2", System: api.Windows, Initiators: []string{db2}, Disks: []string{"scratch"}}))
 	must(c.Users().Add(ctx, api.NewUser{Name: "ops", Role: api.Operator, Password: "a long password"}))
 	must(c.SetTrash(ctx, api.TrashChange{Keep: 7 * 86400}))
-	must(c.CreateDisk(ctx, api.NewDisk{Name: "old", Size: 1 << 30}))
+	must(c.CreateDisk(ctx, api.NewDisk{Name: "old", Size: 1 << 30, Open: true}))
 	must(nil, c.DeleteDisk(ctx, "old", api.DeleteDisk{}))
 	d.well(newVault(t, nil).add("offsite")...)
 	d.well("backup", "set", "trial", "--to", "offsite", "--every", "366d")
@@ -367,7 +367,7 @@ func (b *browser) selectWhileRefreshed(c *api.Client) {
 	b.choose("Size")
 	b.says("tbody tr", "scratch")
 	b.tick("scratch", "demo")
-	if _, err := c.CreateDisk(ctx, api.NewDisk{Name: "largest", Size: 2 << 30}); err != nil {
+	if _, err := c.CreateDisk(ctx, api.NewDisk{Name: "largest", Size: 2 << 30, Open: true}); err != nil {
 		t.Fatal(err)
 	}
 	b.says("tbody tr", "largest")

@@ -29,7 +29,7 @@ func TestFailingDriveIsDrained(t *testing.T) {
 	n.start(t)
 	petal := func(args ...string) string { return n.ask(t, args...) }
 	file, data := randomImage(t, 4<<20)
-	petal("disk", "import", "--format", "raw", file, "data")
+	petal("disk", "import", "--open", "--format", "raw", file, "data")
 	n.stop()
 
 	report, err := filepath.Abs("../drive/testdata/ata-failed.json")

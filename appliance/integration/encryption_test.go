@@ -27,7 +27,7 @@ pattern() { head -c 4M < <(yes "$pattern" 2>/dev/null); }
 intact() { await 'petal disk export data - | cmp - <(pattern)'; }
 fill() {
 	petal cluster set --time-scale 10 --wait # a busy machine may stall for longer than a lease lasts
-	pattern | petal disk import - data --format raw
+	pattern | petal disk import - data --open --format raw
 	echo "$chap" | petal target chap iqn.2026-11.petal:data --user host1 --secret-file -
 }
 make_sources() { # /run/stick stands for another device
@@ -207,7 +207,7 @@ intact`)
 	m.exposes("TLS key on ubda", "cluster key on ubda", "pattern on ubdb")
 	m.step("the node is converted while it serves", `petal setup --encrypt file=/run/stick/key >/run/said 2>&1
 grep 'NOT encrypted the data in /var/lib/petal/disk1' /run/said
-petal disk create busy --size 16MiB
+petal disk create busy --open --size 16MiB
 petal disk set busy --iops 100
 petal cluster set --encrypted
 await 'grep brick-not-encrypted <(petal status --json)'

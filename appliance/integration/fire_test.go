@@ -244,7 +244,7 @@ func furnish(d *demo) {
 	good(c.CreateTarget(ctx, fireTarget))(t)
 	good(c.CreateDisk(ctx, api.NewDisk{Name: "db", Size: 1 << 20, BlockSize: 4096, Target: fireTarget, LUN: new(uint16(3)),
 		Labels: map[string]string{"app": "shop"}}))(t)
-	good(c.CreateDisk(ctx, api.NewDisk{Name: "log", Size: 1 << 20, WriteBack: true, Target: fireTarget, LUN: new(uint16(5))}))(t)
+	good(c.CreateDisk(ctx, api.NewDisk{Name: "log", Size: 1 << 20, WriteBack: true, Target: fireTarget, LUN: new(uint16(5)), Open: true}))(t)
 	good(c.CreateDisk(ctx, api.NewDisk{Name: "pve-1", Size: 1 << 20, Initiators: []string{"web"}}))(t)
 	good(c.ChangeDisk(ctx, "db", api.DiskChange{Limits: &api.LimitsChange{IOPS: new(uint64(5000))}, OffloadByMap: new(true)}))(t)
 	good(c.MaskLUN(ctx, fireTarget, 5, []string{"web"}))(t)
@@ -423,7 +423,7 @@ func TestSettingsNotSaved(t *testing.T) {
 	d, v := startDemo(t, t.TempDir(), "--size", "1MiB"), newVault(t, nil)
 	d.well(v.add("near")...)
 	good(0, os.Rename(v.store[0], v.store[0]+".share"))(t)
-	d.well("disk", "create", "new", "--size", "1MiB")
+	d.well("disk", "create", "new", "--open", "--size", "1MiB")
 	d.awaitCondition("job-failing", true)
 	wantWords(t, strings.Join(d.status().Problems, "\n"), "the copy of the cluster's settings in store near")
 	good(0, os.Rename(v.store[0]+".share", v.store[0]))(t)

@@ -19,7 +19,7 @@ func TestUpgradeFlush(t *testing.T) {
 
 func upgradeFlush(t *testing.T, from testenv.Tool) {
 	d := startDemoOf(t, testenv.Need(t, from), t.TempDir(), "--nodes", "3", "--size", "64MiB")
-	d.want(1, "", "disk", "create", "cached", "--size", "64MiB", "--block-size", "4096", "--scheme", "stripe", "--write-back")
+	d.want(1, "", "disk", "create", "cached", "--open", "--size", "64MiB", "--block-size", "4096", "--scheme", "stripe", "--write-back")
 	restart := func(end func(*demo, int), node int) {
 		end(d, node)
 		d.play("start", node)

@@ -68,7 +68,7 @@ func startWired(t *testing.T) (nodes []*wiredNode) {
 		}
 	})
 	for _, disk := range []string{"verified", "timed"} {
-		nodes[0].ask(t, "disk", "create", disk, "--size", "32MiB", "--scheme", "mirror")
+		nodes[0].ask(t, "disk", "create", disk, "--open", "--size", "32MiB", "--scheme", "mirror")
 		for _, n := range nodes {
 			awaitLogin(t, n.url(disk))
 		}

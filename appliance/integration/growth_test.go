@@ -48,7 +48,7 @@ func TestNothingGrows(t *testing.T) {
 	c := &churn{demo: startDemo(t, t.TempDir(), "--nodes", "3", "--size", fmt.Sprint(demoSize), "--scale", "2"), vault: newVault(t, nil)}
 	c.awaitVoters(3)
 	lasting := c.pid()
-	c.well("disk", "create", "base", "--size", fmt.Sprint(baseSize))
+	c.well("disk", "create", "base", "--open", "--size", fmt.Sprint(baseSize))
 	c.fill("demo", demoSize)
 	c.fill("base", baseSize)
 	c.well(c.vault.add("store")...)
@@ -88,7 +88,7 @@ func (c *churn) fill(name string, size int) {
 // touchAllBuckets makes the nodes allocate what they keep for each link and bucket of the lasting placement. Otherwise new disks would
 // do that little by little.
 func (c *churn) touchAllBuckets() {
-	c.well("disk", "create", "wide", "--size", fmt.Sprint(placement.Buckets*placement.ChunkSize))
+	c.well("disk", "create", "wide", "--open", "--size", fmt.Sprint(placement.Buckets*placement.ChunkSize))
 	disk := c.diskNamed(1, "wide")
 	c.inParallel(placement.Buckets, func(i int) error {
 		return c.insist(func() error { return disk.Write(c.t.Context(), uint64(i)*placement.ChunkSize/512, blockOf("wide")) })

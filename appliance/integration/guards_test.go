@@ -92,8 +92,8 @@ func startGuarded(t *testing.T, bucket *s3test.Server) *guarded {
 	d.awaitVoters(3)
 	d.well("disk", "delete", "demo")
 	d.well("trash", "set", "--keep", "24h")
-	d.well("disk", "create", "data", "--size", fmt.Sprint(guardedSize, "B"), "--scheme", "mirror")
-	d.well("disk", "create", "wide", "--size", fmt.Sprint(guardedSize, "B"), "--scheme", "stripe")
+	d.well("disk", "create", "data", "--open", "--size", fmt.Sprint(guardedSize, "B"), "--scheme", "mirror")
+	d.well("disk", "create", "wide", "--open", "--size", fmt.Sprint(guardedSize, "B"), "--scheme", "stripe")
 
 	// The locked snapshot and the second backup get half of their data from an earlier one.
 	contents := g.write("data", guardedSize)

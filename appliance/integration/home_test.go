@@ -67,7 +67,7 @@ func TestHomeFollows(t *testing.T) {
 		return strings.Replace(d.urlOf(disk, 1), d.portal(1), portal, 1)
 	}
 	d.well("disk", "set", "demo", "--home", "follow")
-	d.well("disk", "create", "data", "--size", "16MiB", "--home", "follow")
+	d.well("disk", "create", "data", "--open", "--size", "16MiB", "--home", "follow")
 	l := startLoad(t, urlFrom("demo", 3), "--size", "16MiB")
 	at, err := initiator.ParseURL(urlFrom("data", 2))
 	if err != nil {
@@ -139,7 +139,7 @@ func TestHomeUsage(t *testing.T) {
 	testenv.Long(t)
 	d := startCluster(t, t.TempDir(), "--size", "16MiB", "--set", longLeases)
 	d.awaitHealthy()
-	d.well("disk", "create", "data", "--size", "16MiB", "--home", "n2")
+	d.well("disk", "create", "data", "--open", "--size", "16MiB", "--home", "n2")
 	d.well("bench", d.urlOf("data", 1), "--fill", "--read", "100", "--time", "10ms")
 	d.well("snapshot", "create", "data")
 	eventually(t, healLimit, "n1 reports the space of the disk and the snapshot", func() bool {
@@ -178,7 +178,7 @@ func TestQEMUStartsAfterRestart(t *testing.T) {
 	testenv.Need(t, testenv.QEMU)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "16MiB", "--scale", "3", "--unsupervised")
 	d.awaitHealthy()
-	d.well("disk", "create", "data", "--size", "16MiB", "--home", "n2")
+	d.well("disk", "create", "data", "--open", "--size", "16MiB", "--home", "n2")
 	url := d.urlOf("data", 1)
 	d.awaitRedirection(url, 2)
 	qemu := command(t, "qemu-io", "-f", "raw", url)

@@ -33,7 +33,7 @@ func importRandom(t *testing.T, n *node, disk string) []byte {
 	if err := os.WriteFile(path, data, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if o := runAt(t, n, "disk", "import", "--format", "raw", path, disk); o.status != 0 {
+	if o := runAt(t, n, "disk", "import", "--open", "--format", "raw", path, disk); o.status != 0 {
 		t.Fatal(o.stderr)
 	}
 	return data
@@ -264,7 +264,7 @@ func TestStreamsWhileNodesFail(t *testing.T) {
 	if err := os.WriteFile(path, data, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	d.well("disk", "import", "--format", "raw", path, "a")
+	d.well("disk", "import", "--open", "--format", "raw", path, "a")
 	d.well("snapshot", "create", "a", "--name", "s")
 	d.play("kill", 3)
 	eventually(t, healLimit, "the copy begins", func() bool { return d.petal("disk", "copy", "a", "b", "--no-wait").status == 0 })

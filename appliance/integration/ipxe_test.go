@@ -33,7 +33,7 @@ func TestIPXE(t *testing.T) {
 	testenv.Long(t)
 	qemu, dir := testenv.Need(t, testenv.IPXE), t.TempDir()
 	d := startDemo(t, t.TempDir(), "--size", "1MiB")
-	d.well("disk", "import", "--format", "raw", fileWith(t, string(bootSector)+strings.Repeat("\x00", 8<<20-len(bootSector))), "web-boot")
+	d.well("disk", "import", "--open", "--format", "raw", fileWith(t, string(bootSector)+strings.Repeat("\x00", 8<<20-len(bootSector))), "web-boot")
 	d.well("host", "add", "web", "--system", "linux", "--initiator", "iqn.2026-11.com.example:web", "--disk", "web-boot")
 	host, err := d.client().Hosts().Script(t.Context(), "web")
 	if err != nil {

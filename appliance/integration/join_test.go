@@ -71,7 +71,7 @@ func TestJoinAfterStart(t *testing.T) {
 		}
 	}
 	second.start(t)
-	if o := second.petal(t, "disk", "create", "early", "--size", "1MiB"); o.status != 0 {
+	if o := second.petal(t, "disk", "create", "early", "--open", "--size", "1MiB"); o.status != 0 {
 		t.Errorf("a disk at once: %s", o.stderr)
 	}
 	eventually(t, healLimit, "the node is up", known("n2", ""))

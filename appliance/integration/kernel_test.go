@@ -135,7 +135,7 @@ func kernelResize(t *testing.T, d *demo, g *guest) {
 			t.Fatalf("petal disk %v: %s", args, o.stderr)
 		}
 	}
-	disk("create", "growing", "--size", "64MiB")
+	disk("create", "growing", "--open", "--size", "64MiB")
 	g.must(t, "iscsiadm -m discovery -t sendtargets -p "+d.portal(1)+" && login growing "+d.portal(1)+
 		" && mkfs.ext4 -q /dev/growing && mkdir -p /run/fs && mount /dev/growing /run/fs && echo here >/run/fs/file")
 	disk("resize", "growing", "256MiB")
@@ -188,7 +188,7 @@ func kernelSnapshots(t *testing.T, d *demo, a, b *guest) {
 		}
 	}
 	for _, name := range []string{"ext", "xfs"} {
-		petal("disk", "create", name, "--size", "512MiB")
+		petal("disk", "create", name, "--open", "--size", "512MiB")
 	}
 	a.must(t, "iscsiadm -m discovery -t sendtargets -p "+d.portal(1)+" && login ext "+d.portal(1)+" && login xfs "+d.portal(3)+`&&
 		mkfs.ext4 -q -E nodiscard /dev/ext && mkfs.xfs -q -K /dev/xfs && mkdir -p /run/ext /run/xfs &&
@@ -207,7 +207,7 @@ func kernelSnapshots(t *testing.T, d *demo, a, b *guest) {
 		churn ext a & churn xfs a & chain & await eval '[ "$(cat /run/xfs/last 2>/dev/null)" -gt 1 ]'`)
 	petal("snapshot", "create", "ext,xfs", "--name", "s")
 	for _, name := range []string{"ext", "xfs"} {
-		petal("snapshot", "clone", name+"@s", name+"-s")
+		petal("snapshot", "clone", name+"@s", name+"-s", "--open")
 	}
 	out := b.must(t, "iscsiadm -m discovery -t sendtargets -p "+d.portal(2)+" && login ext-s "+
 		d.portal(2)+" && login xfs-s "+d.portal(4)+" && mkdir -p /run/fs && "+

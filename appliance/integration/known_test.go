@@ -47,7 +47,7 @@ func TestKnownEverywhere(t *testing.T) {
 	for i := range rounds {
 		name := fmt.Sprintf("d%d", i)
 		target, host := "iqn.2026-11.petal:"+name, fmt.Sprintf("iqn.2026-11.com.example:host%d", i)
-		if _, err := node.CreateDisk(ctx, api.NewDisk{Name: name, Size: 1 << 20}); err != nil {
+		if _, err := node.CreateDisk(ctx, api.NewDisk{Name: name, Size: 1 << 20, Open: true}); err != nil {
 			t.Fatal(err)
 		}
 		everywhere("a new disk", target, initiator.Options{Name: host})

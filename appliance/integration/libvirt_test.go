@@ -74,7 +74,7 @@ func TestLibvirtOnFullDrive(t *testing.T) {
 	d := startDemo(t, t.TempDir(), "--size", "1GiB", "--port", "3260", "--set", `brick.journal="256MiB"`, "--set", `brick.capacity="352MiB"`)
 	const target = "iqn.2026-11.petal:demo"
 	for i := range 30 {
-		d.well("disk", "create", fmt.Sprint("vm", i), "--size", "1MiB", "--target", target)
+		d.well("disk", "create", fmt.Sprint("vm", i), "--open", "--size", "1MiB", "--target", target)
 	}
 	disk, lba := d.disk(1), uint64(0)
 	eventually(t, healLimit, "the drive is 80% full", func() bool {

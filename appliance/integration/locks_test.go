@@ -27,7 +27,7 @@ func TestLocks(t *testing.T) {
 		}
 		return data
 	}
-	d.well("disk", "create", "scratch", "--size", "1MiB", "--scheme", "stripe")
+	d.well("disk", "create", "scratch", "--open", "--size", "1MiB", "--scheme", "stripe")
 	d.well("snapshot", "create", "scratch", "--name", "kept")
 	d.well("snapshot", "lock", "scratch@kept", "--for", "1d")
 	d.well("snapshot", "schedule", "set", "daily", "scratch", "--every", "1d", "--keep-last", "1", "--lock", "2d")

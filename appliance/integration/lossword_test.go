@@ -50,7 +50,7 @@ func TestReceivedLossBesideKeptCopy(t *testing.T) {
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--scale", "3", "--size", "1MiB", "--unsupervised")
 	d.awaitVoters(3)
 	for _, name := range []string{"single", "cleared"} {
-		d.well("disk", "create", name, "--size", "32MiB", "--scheme", "stripe")
+		d.well("disk", "create", name, "--open", "--size", "32MiB", "--scheme", "stripe")
 	}
 	d.play("kill", 3)
 	eventually(t, healLimit, "n3 is given up", func() bool { return d.petal("cluster", "accept-loss", "n3", "--yes").status == 0 })
@@ -58,13 +58,13 @@ func TestReceivedLossBesideKeptCopy(t *testing.T) {
 	stream := filepath.Join(t.TempDir(), "stream")
 	d.well("snapshot", "create", "single", "--name", "lossy")
 	eventually(t, healLimit, "the snapshot is sent", func() bool { return d.petal("snapshot", "send", "single@lossy", "--output", stream).status == 6 })
-	d.refuses(1, 6, []string{"permanently lost"}, "snapshot", "receive", stream, "received", "--scheme", "mirror")
+	d.refuses(1, 6, []string{"permanently lost"}, "snapshot", "receive", stream, "received", "--scheme", "mirror", "--open")
 	d.play("start", 3)
 	d.awaitVoters(3)
 	eventually(t, healLimit, "a scrub has found the lost blocks", func() bool {
 		return d.petal("cluster", "scrub", "now", "--wait").status == 6
 	})
 
-	d.well("disk", "copy", "demo", "copy")
+	d.well("disk", "copy", "demo", "copy", "--open")
 	d.refuses(1, 5, []string{`disk "received"`}, "disk", "set", "received", "--clear-loss")
 }

@@ -25,7 +25,7 @@ func TestLostHostSurvivesRestart(t *testing.T) {
 		})
 	}
 	for _, disk := range []string{"data", "forced", "early"} {
-		d.well("disk", "create", disk, "--size", "64MiB")
+		d.well("disk", "create", disk, "--open", "--size", "64MiB")
 		awaitLogin(t, d.urlOf(disk, 2))
 		host, err := initiator.Dial(t.Context(), initiator.URL{Host: d.portal(2), Target: "iqn.2026-11.petal:" + disk}, initiator.Options{Name: hostName(disk)})
 		if err != nil {
@@ -38,7 +38,7 @@ func TestLostHostSurvivesRestart(t *testing.T) {
 	d.play("kill", 2)
 	d.well("disk", "delete", "forced", "--force")
 	wantOtherLUN := func(disk string) {
-		d.well("disk", "create", disk, "--size", "64MiB")
+		d.well("disk", "create", disk, "--open", "--size", "64MiB")
 		export, err := d.client().Target(t.Context(), "iqn.2026-11.petal:"+disk)
 		if err != nil || len(export.LUNs) != 1 || export.LUNs[0].Number == 0 {
 			t.Errorf("the new disk %s is exported as %+v (%v)", disk, export.LUNs, err)

@@ -91,7 +91,7 @@ func (d *demo) fillCluster(disks, snapshots int) {
 	var costs []time.Duration
 	for fifth := range 5 {
 		costs = append(costs, d.inParallel(disks/5, func(i int) error {
-			_, err := c.CreateDisk(ctx, api.NewDisk{Name: manyName(fifth*disks/5 + i), Size: 1 << 30})
+			_, err := c.CreateDisk(ctx, api.NewDisk{Name: manyName(fifth*disks/5 + i), Size: 1 << 30, Open: true})
 			return err
 		}))
 	}

@@ -174,7 +174,7 @@ func (m *modelRun) do(site *modelSite, args ...string) string {
 // derive is do for a command that makes the disk d from other contents. It may report damage only if d has lost blocks.
 func (m *modelRun) derive(d *shadowDisk, args ...string) {
 	m.t.Helper()
-	_, refusal, repeated := m.try(d.site, args...)
+	_, refusal, repeated := m.try(d.site, append(args, d.openFlag()...)...)
 	if refusal != nil && !repeated && (refusal.Kind != "damage" || d.intact()) {
 		m.fatalf("petal %s is refused (%s): %v; %s", strings.Join(args, " "), refusal.Kind, refusal, refusal.Advice)
 	}

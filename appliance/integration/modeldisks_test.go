@@ -14,6 +14,14 @@ import (
 // modelGuard are the flags with which only the test's initiator may use a new disk.
 var modelGuard = []string{"--to", initiator.DefaultName}
 
+// openFlag returns the flag that exports a new disk, unless the disk gets or inherits modelGuard.
+func (d *shadowDisk) openFlag() []string {
+	if d.guarded {
+		return nil
+	}
+	return []string{"--open"}
+}
+
 func (m *modelRun) createDisk(site *modelSite, scheme string, flags ...string) *shadowDisk {
 	block := m.pickBlockSize()
 	d := m.addDisk(site, m.newName("d"), scheme, block, make([]byte, m.between(modelMinSize, modelMaxSize, block)))
@@ -22,7 +30,7 @@ func (m *modelRun) createDisk(site *modelSite, scheme string, flags ...string) *
 	if d.guarded = m.oneIn(2); d.guarded {
 		args = append(args, modelGuard...)
 	}
-	m.do(site, append(args, flags...)...)
+	m.do(site, slices.Concat(args, flags, d.openFlag())...)
 	return d
 }
 

@@ -294,7 +294,7 @@ func fillNearly(m *modelRun) {
 	d := &shadowDisk{site: m.home, name: m.newName("filler"), block: modelBlock, sessions: map[*node]*initiator.Disk{}}
 	d.data = make([]byte, fillerSize) // only its length is used
 	m.filler = &modelFiller{disk: d}
-	m.do(m.home, "disk", "create", d.name, "--size", fmt.Sprint(fillerSize, "B"), "--block-size", fmt.Sprint(d.block), "--scheme", "mirror3")
+	m.do(m.home, "disk", "create", d.name, "--open", "--size", fmt.Sprint(fillerSize, "B"), "--block-size", fmt.Sprint(d.block), "--scheme", "mirror3")
 	fillTo := func(percent uint64, snapshot string) {
 		for first := true; first || m.fullest() < percent; first = false {
 			m.must(m.extendFiller())

@@ -13,7 +13,7 @@ import (
 // importDisk makes a disk of a source that holds the data.
 func (m *modelRun) importDisk(site *modelSite, source string, block int, data []byte, flags ...string) {
 	d := m.addDisk(site, m.newName("d"), m.pickScheme(site, ""), block, data)
-	m.do(site, append([]string{"disk", "import", source, d.name, "--scheme", d.scheme}, flags...)...)
+	m.do(site, append([]string{"disk", "import", source, d.name, "--scheme", d.scheme, "--open"}, flags...)...)
 }
 
 // pickSiteWithRoom returns a cluster that can take another disk, or nil.

@@ -21,7 +21,7 @@ func (m *modelRun) diskWithTrash() *shadowDisk {
 	m.do(m.far, "trash", "set", "--keep", "24h")
 	if d == nil {
 		d = m.addDisk(m.far, m.newName("d"), "stripe", modelBlock, make([]byte, modelMaxSize))
-		m.do(m.far, "disk", "create", d.name, "--size", fmt.Sprint(len(d.data), "B"), "--block-size", fmt.Sprint(d.block))
+		m.do(m.far, "disk", "create", d.name, "--open", "--size", fmt.Sprint(len(d.data), "B"), "--block-size", fmt.Sprint(d.block))
 	}
 	m.write(d, len(d.data)-2*modelChunk, 2*modelChunk)
 	return d
@@ -45,9 +45,6 @@ func opRestoreDeleted(m *modelRun) bool {
 	m.logOut(d)
 	m.do(d.site, "disk", "delete", d.name, "--snapshots", "--force")
 	d.name = m.restoreNewest(d, "--as", m.newName("d")).Disk
-	target := "iqn.2026-11.petal:" + d.name
-	m.do(d.site, "target", "create", target)
-	m.do(d.site, "target", "map", target, d.name)
 	m.verify(d)
 	return true
 }

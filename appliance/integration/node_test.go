@@ -146,7 +146,7 @@ func (n *node) status(t *testing.T) api.Status {
 // createDisk creates a disk and waits until both portals, which may be on different nodes, serve it.
 func (n *node) createDisk(t *testing.T, name string, size uint64) {
 	t.Helper()
-	if _, err := n.client().CreateDisk(context.Background(), api.NewDisk{Name: name, Size: size}); err != nil {
+	if _, err := n.client().CreateDisk(context.Background(), api.NewDisk{Name: name, Size: size, Open: true}); err != nil {
 		t.Fatal(err)
 	}
 	for _, portal := range n.portals {

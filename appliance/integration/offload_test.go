@@ -24,7 +24,7 @@ import (
 func TestOffload(t *testing.T) {
 	testenv.Long(t)
 	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--scale", "3") // libiscsi would not survive an expired lease
-	d.well("disk", "create", "copy", "--size", "64MiB")
+	d.well("disk", "create", "copy", "--open", "--size", "64MiB")
 	d.awaitHealthy()
 	t.Run("qemu-img", func(t *testing.T) { offloadQEMU(t, d) })
 	t.Run("nodes", func(t *testing.T) { offloadAcrossNodes(t, d) })
@@ -154,7 +154,7 @@ func offloadByMap(t *testing.T, d *demo) {
 		t.Fatal(err)
 	}
 	for _, disk := range []string{"template", "machine"} {
-		d.well("disk", "create", disk, "--size", map[string]string{"template": "8MiB", "machine": "16MiB"}[disk])
+		d.well("disk", "create", disk, "--open", "--size", map[string]string{"template": "8MiB", "machine": "16MiB"}[disk])
 		d.well("disk", "set", disk, "--offload", "map")
 		awaitLogin(t, urlOf(1, disk))
 	}
@@ -219,7 +219,7 @@ write_token() {
 // offloadKernel copies with programs that never fall back to reads and writes.
 func offloadKernel(t *testing.T, d *demo) {
 	g := startGuest(t, needGuests(t), 1)
-	d.well("disk", "create", "wide", "--size", "64MiB", "--block-size", "4096")
+	d.well("disk", "create", "wide", "--open", "--size", "64MiB", "--block-size", "4096")
 	g.must(t, tokenCommands)
 	g.must(t, "portal="+d.portal(2)+`
 		iscsiadm -m discovery -t sendtargets -p $portal && login demo $portal && login copy $portal && login wide $portal &&
@@ -253,7 +253,7 @@ func offloadKernel(t *testing.T, d *demo) {
 func offloadCHAP(t *testing.T, d *demo) {
 	login := func(disk, secret string) offloader {
 		target, o := "iqn.2026-11.petal:"+disk, initiator.Options{Reconnect: healLimit}
-		d.well("disk", "create", disk, "--size", "1MiB")
+		d.well("disk", "create", disk, "--open", "--size", "1MiB")
 		if secret != "" {
 			file := filepath.Join(t.TempDir(), "secret")
 			if err := os.WriteFile(file, []byte(secret), 0o600); err != nil {
@@ -288,7 +288,7 @@ func TestOffloadFigures(t *testing.T) {
 	testenv.Long(t)
 	useShippedCollector(t)
 	g, size := startGauged(t), uint64(*offloadMiB)<<20
-	g.well("disk", "create", "large", "--size", fmt.Sprint(2*size, "B"))
+	g.well("disk", "create", "large", "--open", "--size", fmt.Sprint(2*size, "B"))
 	c := gaugedCopy{offloader{g.diskNamed(1, "large"), t}, size / 512}
 	c.compareWays("holes", nil)
 	c.each(2048, 16, func(_ uint32, lba uint64, buffer []byte) error {

@@ -155,7 +155,7 @@ func TestWithoutQuorum(t *testing.T) {
 	d.play("cut", 1)
 	eventually(t, healLimit, "the node misses the others", func() bool { return !d.status().Cluster.Quorum })
 	for _, args := range [][]string{
-		{"disk", "create", "late", "--size", "1GiB"}, {"disk", "resize", "demo", "128MiB"},
+		{"disk", "create", "late", "--open", "--size", "1GiB"}, {"disk", "resize", "demo", "128MiB"},
 		{"disk", "delete", "demo"}, {"disk", "set", "demo", "--read-only", "yes"},
 		{"target", "create", "iqn.2026-11.petal:late"}, {"target", "delete", "iqn.2026-11.petal:other"},
 		{"target", "acl", "iqn.2026-11.petal:other", "--add", "iqn.2026-11.petal:me"},
@@ -419,7 +419,7 @@ func TestThreeCopies(t *testing.T) {
 	testenv.Timed(t)
 	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--unsupervised")
 	state := filepath.Join(t.TempDir(), "state")
-	if o := d.at(1, "disk", "create", "three", "--size", "64MiB", "--scheme", "mirror"); o.status != 0 {
+	if o := d.at(1, "disk", "create", "three", "--open", "--size", "64MiB", "--scheme", "mirror"); o.status != 0 {
 		t.Fatalf("status %d\n%s", o.status, o.stderr)
 	}
 	// At this rate the data lasts until the copy has recorded some progress, however little the load writes.

@@ -83,8 +83,8 @@ func newTransfers(s *operator.Script, w *processWorld) (all []operator.Transfer)
 		all = append(all, &interruptedTransfer{w: w, rng: rng, disk: disk, words: words, want: want})
 	}
 	add("restored", v.restore("source")...)
-	add("received", "snapshot", "receive", stream)
-	add("imported", "disk", "import", "--format", "raw", image)
+	add("received", "snapshot", "receive", "--open", stream)
+	add("imported", "disk", "import", "--open", "--format", "raw", image)
 	return all
 }
 

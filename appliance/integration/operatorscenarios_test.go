@@ -136,7 +136,7 @@ var processScenarios = map[string]func(processScript){
 	},
 	"initiator-duplicate": func(s processScript) {
 		var clones []*initiator.Session
-		s.Petal("disk create cloned --size 1MiB")
+		s.Petal("disk create cloned --open --size 1MiB")
 		for _, source := range []string{"127.0.0.77", "127.0.0.78"} {
 			s.Do(func() error {
 				url := initiator.URL{Host: relayFrom(s.w.t, source, s.w.machines["n2"].portal), Target: "iqn.2026-11.petal:cloned"}
@@ -192,7 +192,7 @@ var processScenarios = map[string]func(processScript){
 		key := func(node string) string { return filepath.Join(s.w.machines[node].system, "node", "seal.key") }
 		secret := filepath.Join(s.w.dir, "secret")
 		s.Do(func() error { return os.WriteFile(secret, []byte("a-secret-of-16-b"), 0o600) })
-		s.Petal("disk create guarded --size 1MiB")
+		s.Petal("disk create guarded --open --size 1MiB")
 		s.Petal("target chap iqn.2026-11.petal:guarded --user host --secret-file " + secret)
 		s.Do(func() error { return os.WriteFile(key("n2"), make([]byte, 32), 0o600) })
 		s.On("n2", "systemctl restart petal")
@@ -234,7 +234,7 @@ var processScenarios = map[string]func(processScript){
 	},
 	"backup-late": func(s processScript) { // the limit is too low for the data
 		s.backUp("--every 1m")
-		s.Petal("disk create log --size 32MiB")
+		s.Petal("disk create log --open --size 32MiB")
 		s.Petal("bench iscsi://" + s.w.machines["n1"].portal + "/iqn.2026-11.petal:log/0 --fill --read 100 --time 10ms")
 		s.Petal("backup set a,log --to s --every 1m")
 		s.Petal("backup now a")
@@ -269,7 +269,7 @@ var processScenarios = map[string]func(processScript){
 	"restore-stalled": func(s processScript) { // all nodes restart during a slow restore, and so lose the key
 		v := newVault(s.w.t, nil)
 		s.Petal(strings.Join(v.add("s"), " ") + " --lend-key")
-		s.Petal("disk create log --size 32MiB")
+		s.Petal("disk create log --open --size 32MiB")
 		s.Petal("bench iscsi://" + s.w.machines["n1"].portal + "/iqn.2026-11.petal:log/0 --fill --read 100 --time 10ms")
 		s.Petal("backup set log --to s --every 366d")
 		s.Petal("backup now log")
@@ -312,7 +312,7 @@ var processScenarios = map[string]func(processScript){
 		s.Do(func() error { return s.w.start(other) })
 	},
 	"replication-late": func(s processScript) { // the schedule has only one of the two disks, so its snapshots cannot be sent
-		s.Petal("disk create log --size 1MiB")
+		s.Petal("disk create log --open --size 1MiB")
 		s.replicate("a,log")
 		s.Petal("snapshot schedule set minutely a --every 1m --keep-last 2")
 		s.Await(s.code)

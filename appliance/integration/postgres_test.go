@@ -93,7 +93,7 @@ func newJudge(t *testing.T, options [2][]string, seed uint64) *judge {
 	d := startDemoOf(t, testenv.Need(t, testenv.Petal04), t.TempDir(), "--nodes", "4", "--size", "1MiB", "--unsupervised")
 	d.dropDemoDisk()
 	for i, name := range databaseDisks {
-		d.well(append([]string{"disk", "create", name, "--size", "512MiB"}, options[i]...)...)
+		d.well(append([]string{"disk", "create", name, "--open", "--size", "512MiB"}, options[i]...)...)
 	}
 	systems := [][2]string{{"ext4", "xfs"}, {"xfs", "ext4"}}[seed%2]
 	t.Logf("the data is on %s, and the WAL on %s", systems[0], systems[1])
@@ -139,10 +139,10 @@ func (j *judge) round(events []judgeEvent) {
 	j.crash(1, 2, 3, 4) // that also empties the caches of the nodes
 	j.awaitWell()
 	for _, name := range databaseDisks {
-		d.well("snapshot", "clone", name+"@kept", "clone-"+name)
+		d.well("snapshot", "clone", name+"@kept", "clone-"+name, "--open")
 		j.restore(name)
 		d.well("target", "create", "iqn.2026-11.petal:restored-"+name)
-		d.well("target", "map", "iqn.2026-11.petal:restored-"+name, "restored-"+name)
+		d.well("target", "map", "iqn.2026-11.petal:restored-"+name, "restored-"+name, "--open")
 	}
 	all := j.commits()
 	last := all[len(all)-1:]
@@ -344,7 +344,7 @@ func TestPostgresFindsLostWrites(t *testing.T) {
 	needGuests(t)
 	d := startDemo(t, t.TempDir(), "--size", "1MiB")
 	for _, name := range databaseDisks {
-		d.well("disk", "create", name, "--size", "512MiB")
+		d.well("disk", "create", name, "--open", "--size", "512MiB")
 	}
 	var lossy lossyPath
 	portals := []string{relayWith(t, "127.0.0.1", d.portal(1), lossy.forward), relayWith(t, "127.0.0.1", d.portal(1), lossy.forward)}

@@ -27,7 +27,7 @@ type profiledHost struct {
 func (d *demo) profiledHosts(half uint64) (hosts []profiledHost) {
 	for i, p := range hosttest.Profiles {
 		disk := fmt.Sprint("host", i)
-		d.well("disk", "create", disk, "--size", fmt.Sprint(2*half, "B"))
+		d.well("disk", "create", disk, "--open", "--size", fmt.Sprint(2*half, "B"))
 		s, err := initiator.Dial(d.t.Context(), initiator.URL{Host: d.portal(2), Target: "iqn.2026-11.petal:" + disk},
 			initiator.Options{Reconnect: healLimit, Portals: []string{d.portal(1), d.portal(3)}, PathDelay: 2 * initiator.DefaultPathDelay})
 		if err != nil {

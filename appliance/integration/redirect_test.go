@@ -269,7 +269,7 @@ func TestQEMUWithCHAP(t *testing.T) {
 	const target, qemu, secret = "iqn.2026-11.petal:data", "iqn.2008-11.org.linux-kvm", "a-secret-of-hosts"
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "16MiB", "--scale", "3")
 	d.awaitHealthy()
-	d.well("disk", "create", "data", "--size", "16MiB", "--home", "n2")
+	d.well("disk", "create", "data", "--open", "--size", "16MiB", "--home", "n2")
 	url := d.urlOf("data", 1)
 	d.awaitRedirection(url, 2)
 	file := filepath.Join(t.TempDir(), "secret")

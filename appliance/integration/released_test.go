@@ -56,7 +56,7 @@ func (d *demo) cloneSnapshots(file string) {
 		d.t.Fatal(err)
 	}
 	for _, m := range regexp.MustCompile(`:((\w+)-at-(\w+))/`).FindAllStringSubmatch(string(text), -1) {
-		d.well("snapshot", "clone", m[2]+"@"+m[3], m[1])
+		d.well("snapshot", "clone", m[2]+"@"+m[3], m[1], "--open")
 	}
 }
 

@@ -30,7 +30,7 @@ func TestRemote(t *testing.T) {
 		t.Fatal(err)
 	}
 	reload("", "listen = \""+address+"\"\n") // appended to [admin], the last table
-	must(t, runLimit, binary, "disk", "create", "data", "--size", "64M", "--node", address, "--token-file", file)
+	must(t, runLimit, binary, "disk", "create", "data", "--open", "--size", "64M", "--node", address, "--token-file", file)
 
 	c, err := api.NewRemoteClient(address, token)
 	if err != nil {

@@ -169,7 +169,7 @@ func (b *box) awaitFix(text string) {
 // fill creates a disk and fills it. The result verifies the contents through a node.
 func (b *box) fill(disk, scheme, size string) (check func(at *box)) {
 	b.t.Helper()
-	b.want(b.petal("disk", "create", disk, "--size", size, "--scheme", scheme), "")
+	b.want(b.petal("disk", "create", disk, "--open", "--size", size, "--scheme", scheme), "")
 	bench := func(at *box, args ...string) {
 		b.t.Helper()
 		awaitLogin(b.t, at.url(disk))
@@ -182,7 +182,7 @@ func (b *box) fill(disk, scheme, size string) (check func(at *box)) {
 
 // load starts a verified load on a new disk of 1 MiB.
 func (b *box) load(scheme string) *background {
-	b.want(b.petal("disk", "create", "busy", "--size", "1MiB", "--scheme", scheme), "")
+	b.want(b.petal("disk", "create", "busy", "--open", "--size", "1MiB", "--scheme", scheme), "")
 	return startLoad(b.t, b.url("busy"), "--depth", "1", scaledLoad())
 }
 
@@ -343,7 +343,7 @@ setup() { petal setup --yes --portal 127.7.0.3 --dir /var/lib/data "$@" >said 2>
 load() { petal debug bench iscsi://127.7.0.3/iqn.2026-11.petal:data/0 --quiet --state state "$@"; }
 setup --single --name one
 serve
-petal disk create data --size 4MiB
+petal disk create data --open --size 4MiB
 load --time 100ms
 kill -KILL $(cat /proc/$!/task/*/children); wait $! || true
 

@@ -93,7 +93,7 @@ func TestReplicaAccess(t *testing.T) {
 	first, second := startSite(t), startSite(t)
 	first.do("target group add hosts iqn.2026-11.host:a iqn.2026-11.host:b")
 	first.do("disk create data --size 1MiB --to hosts")
-	first.do("disk create free --size 1MiB")
+	first.do("disk create free --open --size 1MiB")
 	if _, err := first.client().SetCHAP(t.Context(), "iqn.2026-11.petal:data", api.CHAPAccount{User: "u", Secret: siteSecret}); err != nil {
 		t.Fatal(err)
 	}
@@ -129,8 +129,8 @@ func TestTakeoverUsesHostAccount(t *testing.T) {
 	testenv.CI(t)
 	first, second := startSite(t), startSite(t)
 	first.do("disk create data --size 1MiB --to iqn.2026-11.host:a")
-	first.do("disk create free --size 1MiB")
-	first.do("disk create given --size 1MiB")
+	first.do("disk create free --open --size 1MiB")
+	first.do("disk create given --open --size 1MiB")
 	first.replicate("data,free,given", second)
 	first.do("replicate now data")
 	second.do("host add db1 --system linux --initiator iqn.2026-11.host:a")
@@ -150,7 +150,7 @@ func TestTakeoverUsesHostAccount(t *testing.T) {
 func TestReplicateReusedName(t *testing.T) {
 	testenv.Long(t)
 	first, second := startSite(t), startSite(t)
-	first.do("disk create data --size 1MiB")
+	first.do("disk create data --open --size 1MiB")
 	first.replicate("data", second)
 	var sent []string
 	send := func(name string) {
@@ -196,7 +196,7 @@ func TestReplicationSetAgain(t *testing.T) {
 		t.Helper()
 		from.wants(t, 0, words, "replicate", "set", "data", "--to", "https://"+address, "--to-token-file", token, "--keep", keep)
 	}
-	from.wants(t, 0, "", "disk", "create", "data", "--size", "1MiB")
+	from.wants(t, 0, "", "disk", "create", "data", "--open", "--size", "1MiB")
 	set("9", "")
 	for range 3 {
 		from.wants(t, 0, "", "replicate", "now", "data")

@@ -66,7 +66,7 @@ func TestReplicate(t *testing.T) {
 		})
 	}
 
-	well(there, "disk", "create", "log", "--size", "1MiB")
+	well(there, "disk", "create", "log", "--open", "--size", "1MiB")
 	load := startLoad(t, first.urlAt(3), "--size", "32MiB", scaledLoad())
 	well(there, "replicate", "set", "demo,log", "--to", "https://"+toSecond, "--to-token-file", access(here), "--as", "copy,log", "--keep", "2")
 	for i := range 3 {

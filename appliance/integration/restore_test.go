@@ -65,7 +65,7 @@ func TestLoneNodeRecovers(t *testing.T) {
 	must(t, runLimit, "cp", "-a", state, backup)
 	n.start(t)
 	setCHAP()
-	n.ask(t, "snapshot", "clone", "data@old", "other")
+	n.ask(t, "snapshot", "clone", "data@old", "other", "--open")
 	write("other", "of the other clone")
 	n.ask(t, "snapshot", "create", "data", "--name", "new")
 	write("data", "second")
@@ -74,7 +74,7 @@ func TestLoneNodeRecovers(t *testing.T) {
 	must(t, runLimit, "cp", "-a", backup, state)
 	recoverNode("the copy on brick")
 	want("data", "second")
-	n.ask(t, "snapshot", "clone", "data@old", "fresh")
+	n.ask(t, "snapshot", "clone", "data@old", "fresh", "--open")
 	want("fresh", "first")
 	if logsIn(initiator.Options{}) || !logsIn(host) {
 		t.Error("the target does not ask for the secret that it got after the backup")

@@ -44,8 +44,8 @@ func TestLowerKeepWhileUnreachable(t *testing.T) {
 	testenv.PastLoss(t)
 	testenv.CI(t)
 	first, second := startSite(t), startSite(t)
-	first.do("disk create log --size 1MiB")
-	first.do("disk create data --size 1MiB")
+	first.do("disk create log --open --size 1MiB")
+	first.do("disk create data --open --size 1MiB")
 	send := func(name string) {
 		first.do("snapshot create log,data --name " + name)
 		eventually(t, healLimit, "the snapshot is sent", func() bool {
@@ -70,8 +70,8 @@ func TestLowerKeepWhileUnreachable(t *testing.T) {
 func TestConditionalDeletion(t *testing.T) {
 	testenv.PastLoss(t)
 	s := startSite(t)
-	s.do("disk create data --size 1MiB")
-	s.do("disk create log --size 1MiB")
+	s.do("disk create data --open --size 1MiB")
+	s.do("disk create log --open --size 1MiB")
 	s.do("snapshot create data,log --name s")
 	meant, err := s.client().Snapshot(t.Context(), "data", "s")
 	if err != nil {

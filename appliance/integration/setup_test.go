@@ -69,7 +69,7 @@ wait`)
 	second, said := machine(result.Next + ` --yes --dir /var/lib/petal/data --hosts 127.7.0.2 --nodes 127.7.0.2 --name two >said
 serve
 petal setup --yes
-petal disk create data --size 1GiB
+petal disk create data --open --size 1GiB
 petal disk show data`)
 	second.Stdin = strings.NewReader(result.Token.Token)
 	if err := second.Run(); err != nil || !strings.Contains(said.String(), "mirror") {
@@ -106,7 +106,7 @@ start; petal auth token create me --role admin; stop
 keeps
 start; petal auth token remove me; stop
 cp -a /var/lib/petal/meta empty-state
-start; petal disk create data --size 1MiB; petal debug bench iscsi://127.0.0.1/iqn.2026-11.petal:data/0 --quiet --state state --time 100ms; stop
+start; petal disk create data --open --size 1MiB; petal debug bench iscsi://127.0.0.1/iqn.2026-11.petal:data/0 --quiet --state state --time 100ms; stop
 keeps
 
 # An old copy of the state does not make the data look unused.

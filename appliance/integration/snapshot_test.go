@@ -32,7 +32,7 @@ func TestSnapshots(t *testing.T) {
 		}
 		return n
 	}
-	petal("disk", "create", "log", "--size", "64MiB")
+	petal("disk", "create", "log", "--open", "--size", "64MiB")
 
 	first, second := d.disk(1), d.diskNamed(2, "log")
 	var written atomic.Int64
@@ -65,8 +65,8 @@ func TestSnapshots(t *testing.T) {
 	var at [cuts]int
 	for i := range cuts {
 		a, b := fmt.Sprint("a", i), fmt.Sprint("b", i)
-		petal("snapshot", "clone", fmt.Sprint("demo@s", i), a)
-		petal("snapshot", "clone", fmt.Sprint("log@s", i), b)
+		petal("snapshot", "clone", fmt.Sprint("demo@s", i), a, "--open")
+		petal("snapshot", "clone", fmt.Sprint("log@s", i), b, "--open")
 		at[i] = number(3, a)
 		if second := number(1, b); second != at[i] && second != at[i]-1 || second < least[i] || at[i] > last {
 			t.Errorf("snapshot %d has %d on the first disk and %d on the second; %d was acknowledged before it", i, at[i], second, least[i])
@@ -74,7 +74,7 @@ func TestSnapshots(t *testing.T) {
 	}
 
 	petal("snapshot", "rollback", "demo@s1", "--keep-as", "end", "--force")
-	petal("snapshot", "clone", "demo@end", "end")
+	petal("snapshot", "clone", "demo@end", "end", "--open")
 	petal("snapshot", "delete", "demo@s0", "demo@s1", "log@s3")
 	petal("disk", "rename", "log", "journal")
 	d.stop()

@@ -64,7 +64,7 @@ func (g gauged) urlOf(disk string) string {
 
 // full makes a disk, and writes all of it.
 func (g gauged) full(name string, size int) *initiator.Disk {
-	g.well("disk", "create", name, "--size", fmt.Sprint(size, "B"))
+	g.well("disk", "create", name, "--open", "--size", fmt.Sprint(size, "B"))
 	g.well("bench", g.urlOf(name), "--fill", "--read", "100", "--time", "10ms")
 	return g.diskNamed(1, name)
 }

@@ -168,7 +168,7 @@ func (s *soak) diskFor(role string, node int) (disk string, args []string) {
 	if s.states[disk] == "" {
 		s.states[disk], args = filepath.Join(s.d.t.TempDir(), "state"), []string{"--new"}
 		if disk != "demo" {
-			s.d.well("disk", "create", disk, "--size", "256MiB", "--home", disk)
+			s.d.well("disk", "create", disk, "--open", "--size", "256MiB", "--home", disk)
 		}
 	}
 	return disk, append(args, "--state", s.states[disk])

@@ -109,7 +109,7 @@ END
 petal setup --yes --single --drive /dev/ubdb --name petal-1
 findmnt --types xfs /var/lib/petal/disk1
 systemctl is-enabled petal
-petal disk create data --size 64MiB
+petal disk create data --open --size 64MiB
 load --time 1s`},
 		{"a drive is added and replaced under the running service", `node=$(main)
 wipefs --all /dev/ubdc

@@ -70,7 +70,7 @@ journal = "256MiB"
 END
 systemctl daemon-reload
 systemctl start petal
-petal disk create data --size 16MiB
+petal disk create data --open --size 16MiB
 load --time 1s
 says 'no address 192.0.2.1'`)
 	step("the address appears", `node=$(main)

@@ -44,14 +44,14 @@ func TestPrefixToken(t *testing.T) {
 	testenv.Long(t)
 	s := startSite(t)
 	const iqn = "iqn.2026-11.petal:"
-	for _, command := range []string{"disk create secret --size 1MiB", "snapshot create secret --name gold", "snapshot clone secret@gold pve.clone",
-		"disk create pve.moved --size 1MiB", "disk rename pve.moved secret2", // its target keeps the prefix
-		"disk create pve.guest --size 1MiB --target " + iqn + "secret", "target group add secret-hosts iqn.2026-11.host:a",
+	for _, command := range []string{"disk create secret --open --size 1MiB", "snapshot create secret --name gold",
+		"snapshot clone secret@gold pve.clone --open", "disk create pve.moved --open --size 1MiB", "disk rename pve.moved secret2", // its target keeps the prefix
+		"disk create pve.guest --open --size 1MiB --target " + iqn + "secret", "target group add secret-hosts iqn.2026-11.host:a",
 		"snapshot schedule set pve.both secret,pve.clone --every 1d --keep-daily 1"} {
 		s.do(command)
 	}
 	c := s.newToken("pve --role admin --prefix pve. --quota 4MiB")
-	for _, command := range []string{"status", "disk create pve.a --size 1MiB", "snapshot create pve.a --name one", "snapshot clone pve.a@one pve.b",
+	for _, command := range []string{"status", "disk create pve.a --open --size 1MiB", "snapshot create pve.a --name one", "snapshot clone pve.a@one pve.b",
 		"target group add pve.hosts iqn.2026-11.host:a", "target share pve.a --to pve.hosts", "snapshot schedule set pve.daily pve.a --every 1d --keep-daily 1",
 		"snapshot rollback pve.a@one", "disk rename pve.b pve.c", "snapshot create pve.clone --name mine", "disk list", "disk show pve.guest",
 		"disk show pve.clone", "snapshot list", "target list", "target group list", "snapshot schedule list", "session list", "replicate list", "node list"} {

@@ -159,7 +159,7 @@ func (d *demo) halfUpgraded(upgraded, older int) {
 	for _, n := range []struct{ here, there int }{{upgraded, older}, {older, upgraded}} {
 		here, there := d.clientOf(n.here), d.clientOf(n.there)
 		name := fmt.Sprintf("at-n%d", n.here)
-		if _, err := here.CreateDisk(ctx, api.NewDisk{Name: name, Size: 1 << 20}); err != nil {
+		if _, err := here.CreateDisk(ctx, api.NewDisk{Name: name, Size: 1 << 20, Open: true}); err != nil {
 			d.t.Fatal(err)
 		}
 		d.want(n.there, "2MiB", "disk", "resize", name, "2MiB")
@@ -208,7 +208,7 @@ func (d *demo) refusesRelease4(upgraded, older int) {
 // halfUpgradedParity seals, scrubs and reads a parity disk whose heads and shards are on nodes of both releases.
 func (d *demo) halfUpgradedParity(node int) {
 	d.t.Helper()
-	d.want(node, "", "disk", "create", "coded", "--size", testenv.Scale("32MiB", "128MiB"), "--scheme", "parity:2+1")
+	d.want(node, "", "disk", "create", "coded", "--open", "--size", testenv.Scale("32MiB", "128MiB"), "--scheme", "parity:2+1")
 	url := "iscsi://" + d.portal(node) + "/iqn.2026-11.petal:coded/0"
 	awaitLogin(d.t, url)
 	state := filepath.Join(d.t.TempDir(), "state")

@@ -74,7 +74,7 @@ func TestNodeDirectoryHangs(t *testing.T) {
 	n.createDisk(t, "before", 1<<20)
 	hang(t, dir)
 	for _, name := range []string{"first", "second"} {
-		n.wants(t, 0, "", "disk", "create", name, "--size", "1MiB")
+		n.wants(t, 0, "", "disk", "create", name, "--open", "--size", "1MiB")
 		awaitLogin(t, n.url(name))
 	}
 	n.stop()

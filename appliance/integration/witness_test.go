@@ -43,7 +43,7 @@ func TestWitness(t *testing.T) {
 	must(t, runLimit, binary, slices.Concat([]string{"node", "join", "--token", token}, flags(2, "b"))...)
 	serve(slices.Concat([]string{"serve"}, flags(2, "b"), portal(2))...)
 	eventually(t, healLimit, "the second node serves", func() bool { return status("b").Cluster.Lease })
-	disk, err := client("b").CreateDisk(context.Background(), api.NewDisk{Name: "data", Size: 64 << 20})
+	disk, err := client("b").CreateDisk(context.Background(), api.NewDisk{Name: "data", Size: 64 << 20, Open: true})
 	if err != nil || disk.Scheme != "mirror" {
 		t.Fatalf("%v, %+v", err, disk)
 	}

@@ -317,7 +317,7 @@ func (m *meddler) restoreFromTrash(*image) error {
 	}
 	x, name := m.trashed[len(m.trashed)-1], m.newName("d")
 	m.trashed = m.trashed[:len(m.trashed)-1]
-	if _, err := m.petal("disk trash restore " + x.entry + " --as " + name); err != nil {
+	if _, err := m.petal("disk trash restore " + x.entry + " --no-export --as " + name); err != nil {
 		return err
 	}
 	m.operator.Logf("    %s is restored as %s", x.entry, name)

@@ -143,13 +143,13 @@ func (r *run) build() error {
 	})
 	for _, d := range r.plan.Disks {
 		if err == nil {
-			_, err = r.petal(fmt.Sprintf("disk create %s --size %dKiB --block-size %d --scheme %s --home %s",
+			_, err = r.petal(fmt.Sprintf("disk create %s --size %dKiB --block-size %d --scheme %s --home %s --open",
 				d.Name, r.load.offset(diskBlocks)>>10, BlockSize, d.Scheme, cmp.Or(d.Home, api.NoHome)))
 		}
 		r.load.disks = append(r.load.disks, &image{name: d.Name, scheme: d.Scheme})
 	}
 	if r.filler = slices.ContainsFunc(r.plan.Failures, func(f Failure) bool { return f.Kind == Full }); r.filler && err == nil {
-		_, err = r.petal(fmt.Sprintf("disk create filler --size %dKiB --block-size %d --scheme mirror", r.FillLimit()>>10, BlockSize))
+		_, err = r.petal(fmt.Sprintf("disk create filler --size %dKiB --block-size %d --scheme mirror --open", r.FillLimit()>>10, BlockSize))
 	}
 	return err
 }

@@ -303,7 +303,7 @@ func accessOf(node *cluster.Node, d *disks.Disk, secrets bool) *grant.Rules {
 		return &grant.Rules{Closed: true}
 	case g == nil:
 		return nil
-	case len(g.Accounts) > 0 && !secrets:
+	case len(g.Accounts)+len(g.Replaced) > 0 && !secrets:
 		return &grant.Rules{Closed: true}
 	}
 	return g

@@ -3,6 +3,7 @@
 package grant
 
 import (
+	"crypto/sha256"
 	"maps"
 	"net/netip"
 	"slices"
@@ -22,6 +23,46 @@ type Rules struct {
 
 	// Closed means that no initiator has access, or that the rules are unknown.
 	Closed bool `json:"closed,omitempty"`
+
+	// Replaced identifies the secrets that those of the Accounts have replaced. Only streams have it; see Renewed.
+	Replaced []Digest `json:"replaced,omitempty"`
+}
+
+// MaxReplaced limits Rules.Replaced.
+const MaxReplaced = 256
+
+// Digest identifies a secret.
+type Digest [16]byte
+
+// DigestOf returns the digest of a secret.
+func DigestOf(secret string) Digest {
+	sum := sha256.Sum256([]byte(secret))
+	return Digest(sum[:len(Digest{})])
+}
+
+// Renewed returns the rules g without the secrets that the newer rules have replaced, or nil if it has none of them. Such an account
+// gets its new secret, or is dropped if the newer rules lack it. Nobody gains access by that, so the newer rules need not be trusted:
+// only somebody who knew a secret can state its digest.
+func (g *Rules) Renewed(newer *Rules) *Rules {
+	out := *g
+	out.Accounts = maps.Clone(g.Accounts)
+	for who, account := range g.Accounts {
+		if !slices.Contains(newer.Replaced, DigestOf(account.Secret)) {
+			continue
+		}
+		if present, has := newer.Accounts[who]; has {
+			out.Accounts[who] = present
+		} else {
+			delete(out.Accounts, who)
+		}
+	}
+	if maps.Equal(out.Accounts, g.Accounts) {
+		return nil
+	}
+	// An initiator without its own account would get the one for all others.
+	_, hasDefault := out.Accounts[""]
+	out.Closed = g.Closed || len(out.Accounts) == 0 || hasDefault && len(out.Accounts) < len(g.Accounts)
+	return &out
 }
 
 // Account is a CHAP account.
@@ -30,6 +71,11 @@ type Account struct {
 	Secret       string `json:"secret"`
 	MutualUser   string `json:"mutual_user,omitempty"`
 	MutualSecret string `json:"mutual_secret,omitempty"`
+}
+
+// Restricts reports whether the rules, which may be nil, admit somebody and not everybody.
+func (g *Rules) Restricts() bool {
+	return g != nil && !g.Closed && len(g.Initiators)+len(g.Accounts)+len(g.Subnets) > 0
 }
 
 // Equal reports whether two sets of rules are the same. Either may be nil.

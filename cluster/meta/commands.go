@@ -91,6 +91,7 @@ func releaseOfFields(msg proto.Message) uint32 {
 		in5 = c.Charged
 	case *metapb.ChangeHost:
 		in5 = slices.ContainsFunc(c.Give, (*metapb.ChangeHost_Gift).GetRequireChap)
+		in6 = c.Secret != nil || slices.ContainsFunc(c.Give, (*metapb.ChangeHost_Gift).GetExclusive)
 	case *metapb.SetAcl:
 		in5 = c.IfVersion != ""
 	case *metapb.MaskLun:

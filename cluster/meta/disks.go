@@ -27,6 +27,7 @@ func (n edit) deleteDisk(c *metapb.DeleteDisk) error {
 	if err != nil {
 		return err
 	}
+	n.exports().KeepExports(d.ID)
 	n.exports().Unexport(d, c.InUse)
 	if n.UsesTrash(d) || protected && n.HasLocks(d.ID) { // a policy keeps adding locks, so the deletion cannot wait for them
 		n.plans().Unplan(d.ID)

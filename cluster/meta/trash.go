@@ -21,6 +21,7 @@ func (n edit) restoreTrash(c *metapb.RestoreTrash) error {
 	if d.Trash.Ending {
 		return change.Refuse(change.ErrNotFound, disks.EntryThing(d.Name), "it has been removed, and its space is being freed", "")
 	}
+	n.exports().DropFormerExports(d.ID)
 	if c.Snapshot == "" {
 		return n.disks().RestoreAsDisk(new(*d), c.Name)
 	}

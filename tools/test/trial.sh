@@ -58,7 +58,7 @@ apt install "$trial/old.deb"
 [ "$(stat -c '%U %G %a' /etc/petal/petal.toml)" = "root petal 640" ]
 [ "$(stat -c '%U %a' /var/lib/petal)" = "petal 700" ]
 start
-petal disk create data --size 64MiB >"$log"
+petal disk create data --size 64MiB --open >"$log"
 load --time 1s
 
 step upgrade under a running node

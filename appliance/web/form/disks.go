@@ -1,7 +1,6 @@
 package form
 
 import (
-	"slices"
 	"strings"
 
 	"petal/appliance/api"
@@ -47,12 +46,8 @@ func offerNewHost(f *Form) {
 	}
 }
 
-// afterNewDisk suggests how to reach a new disk, and warns if it is open.
+// afterNewDisk suggests how to reach a new disk.
 func afterNewDisk(f *Form, d api.Disk, r *Result) {
-	if d.Open { // the API's warning advises a command, for which the page has a button
-		r.Warnings = slices.DeleteFunc(r.Warnings, func(text string) bool { return strings.Contains(text, "open to every initiator") })
-		r.Warnings = append(r.Warnings, "The disk is open: every machine that can reach the nodes can read and write it, until you give it to a host.")
-	}
 	r.Then = append(toHost(f, d.Open || len(d.Exports) == 0 && d.Copy == nil), r.Then...)
 }
 
@@ -71,7 +66,7 @@ func toHost(f *Form, needsHost bool) []Link {
 
 // newDiskFields returns the fields that say how a new disk is exported. none is as for hostField.
 func newDiskFields(none string, own ...field) []field {
-	return append(own, hostField(none), initiatorsField,
+	return append(own, hostField(none), initiatorsField, openField,
 		field{key: "target", label: "Target", pick: "target", open: true, rare: true,
 			help: "It is created if necessary. If empty, the disk gets a target of its own."},
 		field{key: "lun", label: lunField.label, help: lunField.help, rare: true},
@@ -95,7 +90,7 @@ const (
 var diskRows = []row{
 	{name: "create-disk", route: "POST /v1/disks", label: "Create a disk", button: "Create", primary: true, command: "petal disk create {name}",
 		about: "The disk uses space only for the data that hosts write.",
-		fields: newDiskFields("the disk is open to every machine", nameField,
+		fields: newDiskFields("nobody can use the disk yet", nameField,
 			field{key: "size", label: "Size", help: "Such as 100 GiB or 2 TB.", required: true, blocks: true}, schemeField,
 			field{key: "block_size", label: "Block size", options: []string{"512", "4096"}, initial: "512", implied: true, rare: true,
 				help: "In bytes. Choose 512 for VMware ESXi. It cannot be changed later."}, homeField, classField, sealedField),
@@ -104,7 +99,7 @@ var diskRows = []row{
 		about: "Run the command below as root on a node that can read the source. The source must not change meanwhile, so stop its host first. " +
 			"If the command is interrupted, run it again.\nIf the other array needs CHAP or an initiator name, see `petal disk import --help`.",
 		fields: []field{{key: "source", label: "Source", required: true, help: "iscsi://ADDRESS/TARGET/LUN, a block device, or an image such as vm.qcow2."},
-			{key: "name", label: "Name", required: true}, hostField("the disk is open to every machine")},
+			{key: "name", label: "Name", required: true}, hostField("nobody can use the disk yet")},
 		explain: offerNewHost, next: "disks"},
 	{name: "resize-disk", route: changeDisk, label: "Resize", title: "Resize {disk}", primary: true, command: "petal disk resize {disk} {size}",
 		about: "The current size is {.size}.\nHosts are notified of the new size; you must grow the file system on the host.",
@@ -158,7 +153,7 @@ var diskRows = []row{
 		about:   "The copy is an independent disk. It is filled in the background, and hosts see it when it is complete.",
 		fields: newDiskFields(likeSource,
 			field{key: "from", name: "disk", pick: "disk", subject: true, label: "Disk"}, nameField,
-			schemeField, homeField, classField, sealedField, openField),
+			schemeField, homeField, classField, sealedField),
 		fixed: map[string]string{"copy": "yes"}, done: "Disk {name} is being copied from {disk}.", next: "disk?name={name}",
 		explain: offerNewHost, report: reporting(afterNewDisk)},
 	{name: "flatten-disk", route: changeDisk, label: "Make independent", title: "Make {disk} independent of its origin", when: "clone",
@@ -198,14 +193,14 @@ var snapshotRows = []row{
 		about: "The clone is a new disk, which shares the snapshot's data until hosts overwrite that data.\n" +
 			"To get files back, give the clone to a host, copy the files there, and delete the clone.",
 		fields: newDiskFields(likeSource,
-			field{key: "from", name: "snapshot", pick: "snapshot", subject: true, label: "Snapshot"}, nameField, openField),
+			field{key: "from", name: "snapshot", pick: "snapshot", subject: true, label: "Snapshot"}, nameField),
 		done: "Disk {name} is a clone of {snapshot}.", next: "disk?name={name}", then: afterADisk, explain: offerNewHost, report: reporting(afterNewDisk)},
 	{name: "copy-snapshot", route: "POST /v1/disks", label: "Copy", title: "Copy {snapshot}", button: "Create the copy",
 		command: "petal disk copy {snapshot} {name} [--no-wait]",
 		about:   "The copy is an independent disk. It is filled in the background, and hosts see it when it is complete.",
 		fields: newDiskFields(likeSource,
 			field{key: "from", name: "snapshot", pick: "snapshot", subject: true, label: "Snapshot"}, nameField,
-			schemeField, homeField, classField, sealedField, openField),
+			schemeField, homeField, classField, sealedField),
 		fixed: map[string]string{"copy": "yes"}, done: "Disk {name} is being copied from {snapshot}.", next: "disk?name={name}",
 		explain: offerNewHost, report: reporting(afterNewDisk)},
 	{name: "roll-back", route: "POST /v1/disks/{name}/rollback", label: "Roll back", title: "Roll back to {snapshot}", primary: true,
@@ -288,12 +283,12 @@ var trashRows = []row{
 		about: "A deleted disk returns with its data and its snapshots. " +
 			"The contents before a rollback or a shrink return as a snapshot of their disk, unless you enter a name.",
 		fields: []field{{key: "as", label: "Name of the restored disk", help: "If empty, it gets its former name."},
-			hostField("the disk is not exported")},
+			hostField("a deleted disk returns to the hosts that it had"), {key: "no_export", label: "Do not return it to its hosts", rare: true}},
 		report: reporting(func(f *Form, x api.Restored, r *Result) {
 			f.values["name"] = []string{x.Disk}
 			r.Done, r.Next = strings.TrimSuffix(x.Disk+"@"+x.Snapshot, "@")+" was restored.", f.address("disk?name={name}")
 			if x.Snapshot == "" {
-				r.Then = toHost(f, true)
+				r.Then = toHost(f, len(x.Exports) == 0)
 			}
 		})},
 	{name: "delete-trash-entry", route: "DELETE /v1/trash/entries/{name}", label: "Delete permanently", title: "Delete {entry} permanently", primary: true,

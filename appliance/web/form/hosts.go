@@ -16,13 +16,14 @@ var SystemNames = map[string]string{api.Linux: "Linux", api.Windows: "Windows", 
 
 var (
 	systemField   = field{key: "system", label: "System", options: []string{api.Linux, api.Windows, api.ESXi, api.Proxmox}, captions: SystemNames}
+	sharedField   = field{key: "shared", label: "Share them with their other hosts", rare: true, help: "The hosts need a cluster file system."}
 	takeOverField = field{key: "force", label: "Even if other initiators are using an open disk", rare: true}
 )
 
 const (
 	initiatorsHelp = "One for each machine. The list has the initiators that recently tried to log in and belong to no host; check their addresses. " +
 		"Linux has the name in /etc/iscsi/initiatorname.iscsi, Windows shows it with `Get-InitiatorPort`, and ESXi at its iSCSI adapter."
-	hostDisksHelp = "If a disk is open to every host, only this host can use it afterwards. Hosts that were given a disk before keep it."
+	hostDisksHelp = "If a disk is open to every host, only this host can use it afterwards."
 )
 
 var hostRows = []row{
@@ -32,7 +33,7 @@ var hostRows = []row{
 		fields: []field{{key: "name", label: "Name", help: "Such as web-1, or the name of a cluster of machines."},
 			{key: "system", label: systemField.label, captions: SystemNames, initial: api.Linux},
 			{key: "initiators", label: "Initiators", flag: "initiator", pick: "newcomer", open: true, help: initiatorsHelp},
-			{key: "disks", label: "Disks", flag: "disk", pick: "disk", help: hostDisksHelp}, takeOverField},
+			{key: "disks", label: "Disks", flag: "disk", pick: "disk", help: hostDisksHelp}, sharedField, takeOverField},
 		done: "Host {name} was added.",
 		report: reporting(func(_ *Form, h api.Host, r *Result) {
 			if r.Next = "host?name=" + h.Name; len(h.Disks) > 0 {
@@ -42,7 +43,7 @@ var hostRows = []row{
 			}
 		})},
 	{name: "give-disks", route: changeHost, label: "Give disks", title: "Give disks to {host}", button: "Give", primary: true, command: "petal host set {host}",
-		fields: []field{{key: "add_disks", label: "Disks", flag: "add-disk", pick: "disk", required: true, help: hostDisksHelp}, takeOverField},
+		fields: []field{{key: "add_disks", label: "Disks", flag: "add-disk", pick: "disk", required: true, help: hostDisksHelp}, sharedField, takeOverField},
 		done:   "Host {host} now has {add_disks}. Run its script again.", next: withScript},
 	{name: "take-disks", route: changeHost, label: "Take disks away", title: "Take disks from {host}", button: "Take away", command: "petal host set {host}",
 		about: "The disks keep their data. A disk that no other host may use is no longer exported.", when: "disks",

@@ -113,10 +113,29 @@ func (s *Rules) eachCHAPHolder(visit func(t *Target, guardOf []byte, replace fun
 	for disk, g := range s.guards.All() {
 		visit(&g.Target, disk[:], func(now *Target) { s.guards.Set(disk, &Guard{*now, g.Closed}) })
 	}
+	for disk, list := range s.former.All() {
+		for i, x := range list {
+			visit(&x.Guard.Target, disk[:], func(now *Target) {
+				next := slices.Clone(s.former.Get(disk))
+				next[i].Guard = &Guard{*now, x.Guard.Closed}
+				s.former.Set(disk, next)
+			})
+		}
+	}
+	for name, host := range s.groups.All() {
+		if len(host.Secret.Encrypted) > 0 {
+			visit(&Target{Name: HostHolder(name), CHAP: CHAP{User: name, Secret: host.Secret.Encrypted}}, nil, func(now *Target) {
+				next := *host
+				next.Secret.Encrypted = now.CHAP.Secret
+				s.groups.Set(name, &next)
+			})
+		}
+	}
 }
 
-// CHAPHolders calls f for each target, for a target without a name that holds the account of discovery, and for each
-// stored guard. guardOf is the ID of the guard's disk, and otherwise nil.
+// CHAPHolders calls f for each target, for a target without a name that holds the account of discovery, for each
+// stored guard and former export, and for a target named HostHolder that holds the secret of each host.
+// guardOf is the ID of the guard's disk, and otherwise nil.
 func (s *Rules) CHAPHolders(f func(t *Target, guardOf []byte)) {
 	s.eachCHAPHolder(func(t *Target, guardOf []byte, _ func(*Target)) { f(t, guardOf) })
 }

@@ -29,10 +29,18 @@ func (s *Rules) Encode(p *metapb.State) {
 		p.Remembered = append(p.Remembered, &metapb.Retired{Target: r.Target, Number: uint32(r.LUN), Disk: bytes.Clone(r.disk[:])})
 	}
 	for _, g := range s.groups.All() {
-		p.InitiatorGroups = append(p.InitiatorGroups, &metapb.InitiatorGroup{Name: g.Name, Initiators: g.Initiators, System: g.System})
+		p.InitiatorGroups = append(p.InitiatorGroups, &metapb.InitiatorGroup{Name: g.Name, Initiators: g.Initiators, System: g.System,
+			Secret: EncodeHostSecret(g.Secret.Encrypted, g.Secret.digests)})
 	}
 	for id, g := range s.guards.All() {
 		p.Guards = append(p.Guards, g.Encode(id[:]))
+	}
+	for id, list := range s.former.All() {
+		for _, x := range list {
+			g := x.Guard.Encode(id[:])
+			g.PresentName, g.Lun = x.Target, uint32(x.LUN)
+			p.FormerExports = append(p.FormerExports, g)
+		}
 	}
 }
 
@@ -44,7 +52,11 @@ func (n Edit) Decode(p *metapb.State) error {
 
 func (n Edit) decodeTargets(p *metapb.State) error {
 	for _, g := range p.InitiatorGroups {
-		n.groups.Set(g.Name, &InitiatorGroup{g.Name, g.Initiators, g.System})
+		secret, err := hostSecretOf(g.Secret)
+		if err != nil {
+			return err
+		}
+		n.groups.Set(g.Name, &InitiatorGroup{g.Name, g.Initiators, g.System, secret})
 	}
 	for _, t := range p.Targets {
 		tgt := &Target{Name: t.Name, ACL: t.Acl, CHAP: chapOf(t.Chap), WithDisk: t.WithDisk}
@@ -85,6 +97,14 @@ func (n Edit) decodeGuards(p *metapb.State) error {
 		if err := n.storeGuard(g.Disk, g); err != nil {
 			return err
 		}
+	}
+	for _, x := range p.FormerExports {
+		id, errID := uuid.Decode(x.Disk, "disk id")
+		g, err := guardOf(x)
+		if err := errors.Join(errID, err); err != nil {
+			return err
+		}
+		n.former.Set(id, append(n.former.Get(id), FormerExport{Export{x.PresentName, uint16(x.Lun)}, g}))
 	}
 	return nil
 }

@@ -15,8 +15,9 @@ import (
 // everybody.
 type InitiatorGroup struct {
 	Name       string
-	Initiators []string // sorted, at most MaxACL
-	System     string   // the operating system, if the group is a host; otherwise empty
+	Initiators []string   // sorted, at most MaxACL
+	System     string     // the operating system, if the group is a host; otherwise empty
+	Secret     HostSecret // only a host has one
 }
 
 // MaxGroups limits the groups of initiators, including hosts.
@@ -93,7 +94,7 @@ func (n Edit) changeGroup(c *metapb.ChangeGroup) error {
 	}
 	next := &InitiatorGroup{Name: c.Name, Initiators: members}
 	if old != nil {
-		next.System = old.System
+		next.System, next.Secret = old.System, old.Secret
 	}
 	n.setGroup(next)
 	return nil
@@ -135,6 +136,7 @@ func (n Edit) deleteGroup(name string) error {
 			"first remove the group from that target's access list, masks and CHAP accounts; `petal host group list` shows all targets that use it")
 	}
 	n.groups.Remove(name)
+	n.forgetGroup(name)
 	n.Log("target.group-deleted", change.AboutName("group", name), "deleted initiator group %s", name)
 	return nil
 }

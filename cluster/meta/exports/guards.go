@@ -171,4 +171,7 @@ func (n Edit) InheritGuard(heir, from uuid.ID) {
 }
 
 // DropGuard forgets the access rules of a disk that is deleted permanently.
-func (n Edit) DropGuard(disk uuid.ID) { n.guards.Remove(disk) }
+func (n Edit) DropGuard(disk uuid.ID) {
+	n.guards.Remove(disk)
+	n.DropFormerExports(disk)
+}

@@ -12,7 +12,7 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// A host is a group of initiators that has a System. It has no other state: its disks follow from the access lists,
+// A host is a group of initiators that has a System and a HostSecret. Its disks follow from the access lists,
 // masks and CHAP accounts that name the group. The command ChangeHost edits these together, so that an interruption
 // can neither leave a disk open nor leave a host without its account.
 
@@ -104,9 +104,12 @@ func (n Edit) changeHost(c *metapb.ChangeHost) error {
 			return err
 		}
 	}
+	if err := n.setHostSecret(c); err != nil {
+		return err
+	}
 	host := n.groups.Get(c.Name)
 	if c.System != "" && c.System != host.System {
-		host = &InitiatorGroup{c.Name, host.Initiators, c.System}
+		host = &InitiatorGroup{c.Name, host.Initiators, c.System, host.Secret}
 		n.groups.Set(c.Name, host)
 		n.Log("host.set", change.AboutName("host", c.Name), "%s is a host with the system %s", c.Name, c.System)
 	}
@@ -151,6 +154,9 @@ func (n Edit) giveDisks(host *InitiatorGroup, c *metapb.ChangeHost) error {
 	held := maps.Clone(wanted)
 	for _, g := range c.Give {
 		d, err := n.Catalog.DiskForChange(g.Disk)
+		if err == nil && g.Exclusive && !held[d.ID] {
+			err = n.CheckSoleWriter(host, d, g.Target)
+		}
 		if err == nil && len(n.Exports(d.ID)) == 0 {
 			err = n.exportForHost(host, d, g)
 		}
@@ -172,6 +178,25 @@ func (n Edit) giveDisks(host *InitiatorGroup, c *metapb.ChangeHost) error {
 		if name := n.Catalog.DiskByID(x.Disk).Name; !wanted[x.Disk] {
 			return change.Refuse(change.ErrInUse, hostThing(host.Name), fmt.Sprintf("it would also get disk %s, which is in the same target", name),
 				fmt.Sprintf("give it that disk too; or first run `petal target mask %s %d --allow` with the hosts that use that disk", x.Target.Name, x.Number))
+		}
+	}
+	return nil
+}
+
+// CheckSoleWriter returns an error if a machine of another host could write to a disk after a host has got it at the given target.
+func (s *Rules) CheckSoleWriter(host *InitiatorGroup, d *disks.Disk, target string) error {
+	for _, x := range s.Exports(d.ID) {
+		t := s.targets.Get(x.Target)
+		l := t.LUNs[slices.IndexFunc(t.LUNs, func(l LUN) bool { return l.Number == x.LUN })]
+		names, anyone := t.UsersOf(l, host)
+		names = slices.DeleteFunc(s.Admitted(t, names), func(name string) bool { return len(host.without(s.Initiators(name))) == 0 })
+		others := change.SomeOf(names)
+		if anyone && (x.Target != target || t.NeedsCHAP()) { // otherwise admitHost closes it to all others
+			others = "the initiators of " + targetThing(t.Name)
+		}
+		if others != "" && !d.ReadOnly {
+			return change.Refuse(change.ErrInUse, disks.DiskThing(d.Name), others+" can write to it, and two writers destroy an ordinary file system",
+				"first take it from its host with `petal host set HOST --remove-disk "+d.Name+"`; for a cluster file system, add --shared")
 		}
 	}
 	return nil
@@ -296,7 +321,9 @@ func (n Edit) takeLUN(host *InitiatorGroup, t *Target, l LUN, stays bool, c *met
 	n.Log("host.disk-taken", change.AboutName("host", host.Name), "took disk %s from host %s", name, host.Name)
 	switch others, anyone := t.UsersOf(l, host); {
 	case !anyone && len(others) == 0:
-		return n.unmapLUN(&metapb.UnmapLun{Target: t.Name, Number: uint32(l.Number), InUse: c.InUse})
+		err := n.unmapLUN(&metapb.UnmapLun{Target: t.Name, Number: uint32(l.Number), InUse: c.InUse})
+		n.forgetAt(l.Disk, host)
+		return err
 	case !stays && len(l.Mask) == 0, anyone && c.Delete:
 		return nil // the host leaves the target
 	case anyone:

@@ -33,7 +33,7 @@ func (n Edit) recreateGroup(g *metapb.InitiatorGroup) error {
 	}
 	members, err := changedMembers(nil, &metapb.ChangeGroup{Name: g.Name, Add: g.Initiators})
 	if err == nil {
-		n.setGroup(&InitiatorGroup{g.Name, members, g.System})
+		n.setGroup(&InitiatorGroup{Name: g.Name, Initiators: members, System: g.System})
 	}
 	return err
 }

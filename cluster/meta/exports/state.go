@@ -15,7 +15,8 @@ type Rules struct {
 	exports    table.Table[uuid.ID, []Export, uuid.Order] // derived by setTarget
 	discovery  CHAP
 	groups     table.Table[string, *InitiatorGroup, table.ByText]
-	guards     table.Table[uuid.ID, *Guard, uuid.Order] // of disks that are in no target
+	guards     table.Table[uuid.ID, *Guard, uuid.Order]         // of disks that are in no target
+	former     table.Table[uuid.ID, []FormerExport, uuid.Order] // of disks in the trash
 	retired    table.Table[retiredKey, uuid.ID, byTargetLUN]
 	remembered []remembered // oldest first, at most MaxRemembered; replaced, not modified
 }

@@ -146,6 +146,7 @@ func (n Edit) renameTarget(c *metapb.RenameTarget) error {
 		return change.Refuse(change.ErrStale, targetThing(c.Name), "another request has changed its CHAP accounts", "try again")
 	}
 	t.Name = c.To
+	n.renameFormer(c.Name, c.To)
 	n.dropTarget(old)
 	n.setTarget(t)
 	n.renameLUNs(old, c.To, c.InUse)

@@ -381,7 +381,7 @@ func (x EmptyTrash_Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EmptyTrash_Reason.Descriptor instead.
 func (EmptyTrash_Reason) EnumDescriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{191, 0}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{192, 0}
 }
 
 // Record is one record of the log. Its parts become durable together.
@@ -855,6 +855,7 @@ type State struct {
 	Troubles            []*Trouble             `protobuf:"bytes,260,rep,name=troubles,proto3" json:"troubles,omitempty"`                                        // by kind and subject
 	Trash               *Trash                 `protobuf:"bytes,410,opt,name=trash,proto3" json:"trash,omitempty"`                                              // absent if it has never been set
 	Guards              []*Guard               `protobuf:"bytes,261,rep,name=guards,proto3" json:"guards,omitempty"`                                            // by disk
+	FormerExports       []*Guard               `protobuf:"bytes,1200,rep,name=former_exports,json=formerExports,proto3" json:"former_exports,omitempty"`        // of disks in the trash; by disk, target and LUN
 	LostBlocks          []*LostBlocks          `protobuf:"bytes,320,rep,name=lost_blocks,json=lostBlocks,proto3" json:"lost_blocks,omitempty"`                  // by link
 	Encrypted           bool                   `protobuf:"varint,440,opt,name=encrypted,proto3" json:"encrypted,omitempty"`                                     // bricks must be encrypted
 	Kept                []*KeptCopies          `protobuf:"bytes,740,rep,name=kept,proto3" json:"kept,omitempty"`                                                // by link
@@ -1296,6 +1297,13 @@ func (x *State) GetTrash() *Trash {
 func (x *State) GetGuards() []*Guard {
 	if x != nil {
 		return x.Guards
+	}
+	return nil
+}
+
+func (x *State) GetFormerExports() []*Guard {
+	if x != nil {
+		return x.FormerExports
 	}
 	return nil
 }
@@ -2387,9 +2395,11 @@ func (x *Trouble) GetAdvice() string {
 // Guard holds the access rules of a disk. As a command it stores them for a disk that is in no target.
 type Guard struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Disk          []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`      // empty inside another command
-	Target        *Target                `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`  // without LUNs; the secrets are encrypted for its name
-	Closed        bool                   `protobuf:"varint,3,opt,name=closed,proto3" json:"closed,omitempty"` // no initiator has access, or the rules are unknown
+	Disk          []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`                                  // empty inside another command
+	Target        *Target                `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`                              // without LUNs; the secrets are encrypted for its name
+	Closed        bool                   `protobuf:"varint,3,opt,name=closed,proto3" json:"closed,omitempty"`                             // no initiator has access, or the rules are unknown
+	Lun           uint32                 `protobuf:"varint,4,opt,name=lun,proto3" json:"lun,omitempty"`                                   // only in State.former_exports
+	PresentName   string                 `protobuf:"bytes,5,opt,name=present_name,json=presentName,proto3" json:"present_name,omitempty"` // of the target, likewise
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2443,6 +2453,20 @@ func (x *Guard) GetClosed() bool {
 		return x.Closed
 	}
 	return false
+}
+
+func (x *Guard) GetLun() uint32 {
+	if x != nil {
+		return x.Lun
+	}
+	return 0
+}
+
+func (x *Guard) GetPresentName() string {
+	if x != nil {
+		return x.PresentName
+	}
+	return ""
 }
 
 // RecreateRules creates a group or a target that another cluster has had, with all its rules at once.
@@ -8697,6 +8721,7 @@ type InitiatorGroup struct {
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Initiators    []string               `protobuf:"bytes,2,rep,name=initiators,proto3" json:"initiators,omitempty"` // sorted
 	System        string                 `protobuf:"bytes,450,opt,name=system,proto3" json:"system,omitempty"`       // not empty if the group is a host
+	Secret        *HostSecret            `protobuf:"bytes,1200,opt,name=secret,proto3" json:"secret,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8752,6 +8777,66 @@ func (x *InitiatorGroup) GetSystem() string {
 	return ""
 }
 
+func (x *InitiatorGroup) GetSecret() *HostSecret {
+	if x != nil {
+		return x.Secret
+	}
+	return nil
+}
+
+// HostSecret is the CHAP secret of a host.
+type HostSecret struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Encrypted     []byte                 `protobuf:"bytes,1,opt,name=encrypted,proto3" json:"encrypted,omitempty"`
+	Digests       [][]byte               `protobuf:"bytes,2,rep,name=digests,proto3" json:"digests,omitempty"` // of the secrets that it has replaced, and then of itself
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HostSecret) Reset() {
+	*x = HostSecret{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HostSecret) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HostSecret) ProtoMessage() {}
+
+func (x *HostSecret) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HostSecret.ProtoReflect.Descriptor instead.
+func (*HostSecret) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
+}
+
+func (x *HostSecret) GetEncrypted() []byte {
+	if x != nil {
+		return x.Encrypted
+	}
+	return nil
+}
+
+func (x *HostSecret) GetDigests() [][]byte {
+	if x != nil {
+		return x.Digests
+	}
+	return nil
+}
+
 // ChangeHost adds, changes or deletes a host: a group, and its place in the rules of targets.
 type ChangeHost struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -8765,13 +8850,14 @@ type ChangeHost struct {
 	Take          []string               `protobuf:"bytes,8,rep,name=take,proto3" json:"take,omitempty"`                             // disks
 	NewSecret     bool                   `protobuf:"varint,9,opt,name=new_secret,json=newSecret,proto3" json:"new_secret,omitempty"` // the gifts replace existing accounts
 	InUse         bool                   `protobuf:"varint,10,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"`            // the host may still try to use the disks that it loses
+	Secret        *HostSecret            `protobuf:"bytes,11,opt,name=secret,proto3" json:"secret,omitempty"`                        // the secret of the gifts; it replaces that of the host only with new_secret; since petal 0.5
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ChangeHost) Reset() {
 	*x = ChangeHost{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8783,7 +8869,7 @@ func (x *ChangeHost) String() string {
 func (*ChangeHost) ProtoMessage() {}
 
 func (x *ChangeHost) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8796,7 +8882,7 @@ func (x *ChangeHost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeHost.ProtoReflect.Descriptor instead.
 func (*ChangeHost) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ChangeHost) GetName() string {
@@ -8869,6 +8955,13 @@ func (x *ChangeHost) GetInUse() bool {
 	return false
 }
 
+func (x *ChangeHost) GetSecret() *HostSecret {
+	if x != nil {
+		return x.Secret
+	}
+	return nil
+}
+
 // ChapUser is the account of one initiator, or of a group.
 type ChapUser struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -8880,7 +8973,7 @@ type ChapUser struct {
 
 func (x *ChapUser) Reset() {
 	*x = ChapUser{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8892,7 +8985,7 @@ func (x *ChapUser) String() string {
 func (*ChapUser) ProtoMessage() {}
 
 func (x *ChapUser) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8905,7 +8998,7 @@ func (x *ChapUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChapUser.ProtoReflect.Descriptor instead.
 func (*ChapUser) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ChapUser) GetWho() string {
@@ -8935,7 +9028,7 @@ type ChangeGroup struct {
 
 func (x *ChangeGroup) Reset() {
 	*x = ChangeGroup{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8947,7 +9040,7 @@ func (x *ChangeGroup) String() string {
 func (*ChangeGroup) ProtoMessage() {}
 
 func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8960,7 +9053,7 @@ func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeGroup.ProtoReflect.Descriptor instead.
 func (*ChangeGroup) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ChangeGroup) GetName() string {
@@ -9004,7 +9097,7 @@ type LimitTarget struct {
 
 func (x *LimitTarget) Reset() {
 	*x = LimitTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9016,7 +9109,7 @@ func (x *LimitTarget) String() string {
 func (*LimitTarget) ProtoMessage() {}
 
 func (x *LimitTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9029,7 +9122,7 @@ func (x *LimitTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget.ProtoReflect.Descriptor instead.
 func (*LimitTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *LimitTarget) GetTarget() string {
@@ -9073,7 +9166,7 @@ type MaskLun struct {
 
 func (x *MaskLun) Reset() {
 	*x = MaskLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9085,7 +9178,7 @@ func (x *MaskLun) String() string {
 func (*MaskLun) ProtoMessage() {}
 
 func (x *MaskLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9098,7 +9191,7 @@ func (x *MaskLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MaskLun.ProtoReflect.Descriptor instead.
 func (*MaskLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *MaskLun) GetTarget() string {
@@ -9147,7 +9240,7 @@ type SetChapUser struct {
 
 func (x *SetChapUser) Reset() {
 	*x = SetChapUser{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9159,7 +9252,7 @@ func (x *SetChapUser) String() string {
 func (*SetChapUser) ProtoMessage() {}
 
 func (x *SetChapUser) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9172,7 +9265,7 @@ func (x *SetChapUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChapUser.ProtoReflect.Descriptor instead.
 func (*SetChapUser) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *SetChapUser) GetTarget() string {
@@ -9209,7 +9302,7 @@ type RenameTarget struct {
 
 func (x *RenameTarget) Reset() {
 	*x = RenameTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9221,7 +9314,7 @@ func (x *RenameTarget) String() string {
 func (*RenameTarget) ProtoMessage() {}
 
 func (x *RenameTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9234,7 +9327,7 @@ func (x *RenameTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameTarget.ProtoReflect.Descriptor instead.
 func (*RenameTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *RenameTarget) GetName() string {
@@ -9282,7 +9375,7 @@ type Reencrypt struct {
 
 func (x *Reencrypt) Reset() {
 	*x = Reencrypt{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9294,7 +9387,7 @@ func (x *Reencrypt) String() string {
 func (*Reencrypt) ProtoMessage() {}
 
 func (x *Reencrypt) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9307,7 +9400,7 @@ func (x *Reencrypt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reencrypt.ProtoReflect.Descriptor instead.
 func (*Reencrypt) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Reencrypt) GetSecrets() []*Reencrypted {
@@ -9330,7 +9423,7 @@ type Reencrypted struct {
 
 func (x *Reencrypted) Reset() {
 	*x = Reencrypted{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9342,7 +9435,7 @@ func (x *Reencrypted) String() string {
 func (*Reencrypted) ProtoMessage() {}
 
 func (x *Reencrypted) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9355,7 +9448,7 @@ func (x *Reencrypted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reencrypted.ProtoReflect.Descriptor instead.
 func (*Reencrypted) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Reencrypted) GetTarget() string {
@@ -9404,7 +9497,7 @@ type Reservation struct {
 
 func (x *Reservation) Reset() {
 	*x = Reservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9416,7 +9509,7 @@ func (x *Reservation) String() string {
 func (*Reservation) ProtoMessage() {}
 
 func (x *Reservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9429,7 +9522,7 @@ func (x *Reservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reservation.ProtoReflect.Descriptor instead.
 func (*Reservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Reservation) GetDisk() []byte {
@@ -9465,7 +9558,7 @@ type Retired struct {
 
 func (x *Retired) Reset() {
 	*x = Retired{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9477,7 +9570,7 @@ func (x *Retired) String() string {
 func (*Retired) ProtoMessage() {}
 
 func (x *Retired) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9490,7 +9583,7 @@ func (x *Retired) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retired.ProtoReflect.Descriptor instead.
 func (*Retired) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *Retired) GetTarget() string {
@@ -9652,7 +9745,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9664,7 +9757,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9677,7 +9770,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *Command) GetKind() isCommand_Kind {
@@ -11547,7 +11640,7 @@ type BoundName struct {
 
 func (x *BoundName) Reset() {
 	*x = BoundName{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11559,7 +11652,7 @@ func (x *BoundName) String() string {
 func (*BoundName) ProtoMessage() {}
 
 func (x *BoundName) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11572,7 +11665,7 @@ func (x *BoundName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BoundName.ProtoReflect.Descriptor instead.
 func (*BoundName) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *BoundName) GetName() string {
@@ -11620,7 +11713,7 @@ type Init struct {
 
 func (x *Init) Reset() {
 	*x = Init{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11632,7 +11725,7 @@ func (x *Init) String() string {
 func (*Init) ProtoMessage() {}
 
 func (x *Init) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11645,7 +11738,7 @@ func (x *Init) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Init.ProtoReflect.Descriptor instead.
 func (*Init) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Init) GetClusterId() []byte {
@@ -11734,7 +11827,7 @@ type Start struct {
 
 func (x *Start) Reset() {
 	*x = Start{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11746,7 +11839,7 @@ func (x *Start) String() string {
 func (*Start) ProtoMessage() {}
 
 func (x *Start) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11759,7 +11852,7 @@ func (x *Start) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Start.ProtoReflect.Descriptor instead.
 func (*Start) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Start) GetNode() uint32 {
@@ -11871,7 +11964,7 @@ type SeenLink struct {
 
 func (x *SeenLink) Reset() {
 	*x = SeenLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11883,7 +11976,7 @@ func (x *SeenLink) String() string {
 func (*SeenLink) ProtoMessage() {}
 
 func (x *SeenLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11896,7 +11989,7 @@ func (x *SeenLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeenLink.ProtoReflect.Descriptor instead.
 func (*SeenLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *SeenLink) GetGmap() uint32 {
@@ -11938,7 +12031,7 @@ type Join struct {
 
 func (x *Join) Reset() {
 	*x = Join{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11950,7 +12043,7 @@ func (x *Join) String() string {
 func (*Join) ProtoMessage() {}
 
 func (x *Join) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11963,7 +12056,7 @@ func (x *Join) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Join.ProtoReflect.Descriptor instead.
 func (*Join) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *Join) GetTokenHash() []byte {
@@ -12046,7 +12139,7 @@ type ReplaceNode struct {
 
 func (x *ReplaceNode) Reset() {
 	*x = ReplaceNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12058,7 +12151,7 @@ func (x *ReplaceNode) String() string {
 func (*ReplaceNode) ProtoMessage() {}
 
 func (x *ReplaceNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12071,7 +12164,7 @@ func (x *ReplaceNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceNode.ProtoReflect.Descriptor instead.
 func (*ReplaceNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *ReplaceNode) GetName() string {
@@ -12144,7 +12237,7 @@ type FoundBrick struct {
 
 func (x *FoundBrick) Reset() {
 	*x = FoundBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12156,7 +12249,7 @@ func (x *FoundBrick) String() string {
 func (*FoundBrick) ProtoMessage() {}
 
 func (x *FoundBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12169,7 +12262,7 @@ func (x *FoundBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundBrick.ProtoReflect.Descriptor instead.
 func (*FoundBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *FoundBrick) GetId() []byte {
@@ -12217,7 +12310,7 @@ type Leave struct {
 
 func (x *Leave) Reset() {
 	*x = Leave{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12229,7 +12322,7 @@ func (x *Leave) String() string {
 func (*Leave) ProtoMessage() {}
 
 func (x *Leave) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12242,7 +12335,7 @@ func (x *Leave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leave.ProtoReflect.Descriptor instead.
 func (*Leave) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *Leave) GetName() string {
@@ -12266,7 +12359,7 @@ type Confirm struct {
 
 func (x *Confirm) Reset() {
 	*x = Confirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12278,7 +12371,7 @@ func (x *Confirm) String() string {
 func (*Confirm) ProtoMessage() {}
 
 func (x *Confirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12291,7 +12384,7 @@ func (x *Confirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confirm.ProtoReflect.Descriptor instead.
 func (*Confirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *Confirm) GetNode() uint32 {
@@ -12348,7 +12441,7 @@ type OpenBrick struct {
 
 func (x *OpenBrick) Reset() {
 	*x = OpenBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12360,7 +12453,7 @@ func (x *OpenBrick) String() string {
 func (*OpenBrick) ProtoMessage() {}
 
 func (x *OpenBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12373,7 +12466,7 @@ func (x *OpenBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenBrick.ProtoReflect.Descriptor instead.
 func (*OpenBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *OpenBrick) GetNode() uint32 {
@@ -12458,7 +12551,7 @@ type BrickSequences struct {
 
 func (x *BrickSequences) Reset() {
 	*x = BrickSequences{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12470,7 +12563,7 @@ func (x *BrickSequences) String() string {
 func (*BrickSequences) ProtoMessage() {}
 
 func (x *BrickSequences) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12483,7 +12576,7 @@ func (x *BrickSequences) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSequences.ProtoReflect.Descriptor instead.
 func (*BrickSequences) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *BrickSequences) GetNode() uint32 {
@@ -12517,7 +12610,7 @@ type BrickSequence struct {
 
 func (x *BrickSequence) Reset() {
 	*x = BrickSequence{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12529,7 +12622,7 @@ func (x *BrickSequence) String() string {
 func (*BrickSequence) ProtoMessage() {}
 
 func (x *BrickSequence) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12542,7 +12635,7 @@ func (x *BrickSequence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSequence.ProtoReflect.Descriptor instead.
 func (*BrickSequence) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *BrickSequence) GetId() []byte {
@@ -12571,7 +12664,7 @@ type DrainBrick struct {
 
 func (x *DrainBrick) Reset() {
 	*x = DrainBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12583,7 +12676,7 @@ func (x *DrainBrick) String() string {
 func (*DrainBrick) ProtoMessage() {}
 
 func (x *DrainBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12596,7 +12689,7 @@ func (x *DrainBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBrick.ProtoReflect.Descriptor instead.
 func (*DrainBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *DrainBrick) GetNode() string {
@@ -12632,7 +12725,7 @@ type RemoveBrick struct {
 
 func (x *RemoveBrick) Reset() {
 	*x = RemoveBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12644,7 +12737,7 @@ func (x *RemoveBrick) String() string {
 func (*RemoveBrick) ProtoMessage() {}
 
 func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12657,7 +12750,7 @@ func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBrick.ProtoReflect.Descriptor instead.
 func (*RemoveBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *RemoveBrick) GetNode() string {
@@ -12696,7 +12789,7 @@ type ReplaceBrick struct {
 
 func (x *ReplaceBrick) Reset() {
 	*x = ReplaceBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12708,7 +12801,7 @@ func (x *ReplaceBrick) String() string {
 func (*ReplaceBrick) ProtoMessage() {}
 
 func (x *ReplaceBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12721,7 +12814,7 @@ func (x *ReplaceBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceBrick.ProtoReflect.Descriptor instead.
 func (*ReplaceBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *ReplaceBrick) GetNode() uint32 {
@@ -12771,7 +12864,7 @@ type BrickResponds struct {
 
 func (x *BrickResponds) Reset() {
 	*x = BrickResponds{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12783,7 +12876,7 @@ func (x *BrickResponds) String() string {
 func (*BrickResponds) ProtoMessage() {}
 
 func (x *BrickResponds) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12796,7 +12889,7 @@ func (x *BrickResponds) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickResponds.ProtoReflect.Descriptor instead.
 func (*BrickResponds) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *BrickResponds) GetNode() uint32 {
@@ -12833,7 +12926,7 @@ type Gap struct {
 
 func (x *Gap) Reset() {
 	*x = Gap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12845,7 +12938,7 @@ func (x *Gap) String() string {
 func (*Gap) ProtoMessage() {}
 
 func (x *Gap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12858,7 +12951,7 @@ func (x *Gap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gap.ProtoReflect.Descriptor instead.
 func (*Gap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *Gap) GetLinks() []byte {
@@ -12900,7 +12993,7 @@ type AcceptLoss struct {
 
 func (x *AcceptLoss) Reset() {
 	*x = AcceptLoss{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12912,7 +13005,7 @@ func (x *AcceptLoss) String() string {
 func (*AcceptLoss) ProtoMessage() {}
 
 func (x *AcceptLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12925,7 +13018,7 @@ func (x *AcceptLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptLoss.ProtoReflect.Descriptor instead.
 func (*AcceptLoss) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *AcceptLoss) GetBricks() []*LinkMember {
@@ -12954,7 +13047,7 @@ type SealsRestored struct {
 
 func (x *SealsRestored) Reset() {
 	*x = SealsRestored{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12966,7 +13059,7 @@ func (x *SealsRestored) String() string {
 func (*SealsRestored) ProtoMessage() {}
 
 func (x *SealsRestored) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12979,7 +13072,7 @@ func (x *SealsRestored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealsRestored.ProtoReflect.Descriptor instead.
 func (*SealsRestored) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *SealsRestored) GetGmap() uint32 {
@@ -13015,7 +13108,7 @@ type KeptCopies struct {
 
 func (x *KeptCopies) Reset() {
 	*x = KeptCopies{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13027,7 +13120,7 @@ func (x *KeptCopies) String() string {
 func (*KeptCopies) ProtoMessage() {}
 
 func (x *KeptCopies) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13040,7 +13133,7 @@ func (x *KeptCopies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptCopies.ProtoReflect.Descriptor instead.
 func (*KeptCopies) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *KeptCopies) GetGmap() uint32 {
@@ -13082,7 +13175,7 @@ type KeptCopy struct {
 
 func (x *KeptCopy) Reset() {
 	*x = KeptCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13094,7 +13187,7 @@ func (x *KeptCopy) String() string {
 func (*KeptCopy) ProtoMessage() {}
 
 func (x *KeptCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13107,7 +13200,7 @@ func (x *KeptCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptCopy.ProtoReflect.Descriptor instead.
 func (*KeptCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *KeptCopy) GetNode() uint32 {
@@ -13191,7 +13284,7 @@ type Salvage struct {
 
 func (x *Salvage) Reset() {
 	*x = Salvage{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13203,7 +13296,7 @@ func (x *Salvage) String() string {
 func (*Salvage) ProtoMessage() {}
 
 func (x *Salvage) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13216,7 +13309,7 @@ func (x *Salvage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Salvage.ProtoReflect.Descriptor instead.
 func (*Salvage) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *Salvage) GetDisk() []byte {
@@ -13251,7 +13344,7 @@ type UpdateKept struct {
 
 func (x *UpdateKept) Reset() {
 	*x = UpdateKept{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13263,7 +13356,7 @@ func (x *UpdateKept) String() string {
 func (*UpdateKept) ProtoMessage() {}
 
 func (x *UpdateKept) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13276,7 +13369,7 @@ func (x *UpdateKept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateKept.ProtoReflect.Descriptor instead.
 func (*UpdateKept) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *UpdateKept) GetGmap() uint32 {
@@ -13358,7 +13451,7 @@ type LostBlocks struct {
 
 func (x *LostBlocks) Reset() {
 	*x = LostBlocks{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13370,7 +13463,7 @@ func (x *LostBlocks) String() string {
 func (*LostBlocks) ProtoMessage() {}
 
 func (x *LostBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13383,7 +13476,7 @@ func (x *LostBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostBlocks.ProtoReflect.Descriptor instead.
 func (*LostBlocks) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *LostBlocks) GetGmap() uint32 {
@@ -13447,7 +13540,7 @@ type LostPart struct {
 
 func (x *LostPart) Reset() {
 	*x = LostPart{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13459,7 +13552,7 @@ func (x *LostPart) String() string {
 func (*LostPart) ProtoMessage() {}
 
 func (x *LostPart) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13472,7 +13565,7 @@ func (x *LostPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostPart.ProtoReflect.Descriptor instead.
 func (*LostPart) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *LostPart) GetDisk() []byte {
@@ -13515,7 +13608,7 @@ type OverwrittenGap struct {
 
 func (x *OverwrittenGap) Reset() {
 	*x = OverwrittenGap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13527,7 +13620,7 @@ func (x *OverwrittenGap) String() string {
 func (*OverwrittenGap) ProtoMessage() {}
 
 func (x *OverwrittenGap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13540,7 +13633,7 @@ func (x *OverwrittenGap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverwrittenGap.ProtoReflect.Descriptor instead.
 func (*OverwrittenGap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *OverwrittenGap) GetDisk() []byte {
@@ -13580,7 +13673,7 @@ type Reopen struct {
 
 func (x *Reopen) Reset() {
 	*x = Reopen{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13592,7 +13685,7 @@ func (x *Reopen) String() string {
 func (*Reopen) ProtoMessage() {}
 
 func (x *Reopen) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13605,7 +13698,7 @@ func (x *Reopen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reopen.ProtoReflect.Descriptor instead.
 func (*Reopen) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *Reopen) GetNode() uint32 {
@@ -13663,7 +13756,7 @@ type Reconfigure struct {
 
 func (x *Reconfigure) Reset() {
 	*x = Reconfigure{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13675,7 +13768,7 @@ func (x *Reconfigure) String() string {
 func (*Reconfigure) ProtoMessage() {}
 
 func (x *Reconfigure) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13688,7 +13781,7 @@ func (x *Reconfigure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reconfigure.ProtoReflect.Descriptor instead.
 func (*Reconfigure) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *Reconfigure) GetLinks() []*LinkChange {
@@ -13726,7 +13819,7 @@ type LinkChange struct {
 
 func (x *LinkChange) Reset() {
 	*x = LinkChange{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13738,7 +13831,7 @@ func (x *LinkChange) String() string {
 func (*LinkChange) ProtoMessage() {}
 
 func (x *LinkChange) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13751,7 +13844,7 @@ func (x *LinkChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkChange.ProtoReflect.Descriptor instead.
 func (*LinkChange) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *LinkChange) GetGmap() uint32 {
@@ -13814,7 +13907,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13826,7 +13919,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13839,7 +13932,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *Fence) GetGmap() uint32 {
@@ -13905,7 +13998,7 @@ type FenceConfirm struct {
 
 func (x *FenceConfirm) Reset() {
 	*x = FenceConfirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13917,7 +14010,7 @@ func (x *FenceConfirm) String() string {
 func (*FenceConfirm) ProtoMessage() {}
 
 func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13930,7 +14023,7 @@ func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceConfirm.ProtoReflect.Descriptor instead.
 func (*FenceConfirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *FenceConfirm) GetGmap() uint32 {
@@ -13982,7 +14075,7 @@ type Rejoined struct {
 
 func (x *Rejoined) Reset() {
 	*x = Rejoined{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13994,7 +14087,7 @@ func (x *Rejoined) String() string {
 func (*Rejoined) ProtoMessage() {}
 
 func (x *Rejoined) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14007,7 +14100,7 @@ func (x *Rejoined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rejoined.ProtoReflect.Descriptor instead.
 func (*Rejoined) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *Rejoined) GetGmap() uint32 {
@@ -14060,7 +14153,7 @@ type Diverged struct {
 
 func (x *Diverged) Reset() {
 	*x = Diverged{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14072,7 +14165,7 @@ func (x *Diverged) String() string {
 func (*Diverged) ProtoMessage() {}
 
 func (x *Diverged) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14085,7 +14178,7 @@ func (x *Diverged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Diverged.ProtoReflect.Descriptor instead.
 func (*Diverged) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *Diverged) GetGmap() uint32 {
@@ -14146,7 +14239,7 @@ type Filled struct {
 
 func (x *Filled) Reset() {
 	*x = Filled{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14158,7 +14251,7 @@ func (x *Filled) String() string {
 func (*Filled) ProtoMessage() {}
 
 func (x *Filled) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14171,7 +14264,7 @@ func (x *Filled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filled.ProtoReflect.Descriptor instead.
 func (*Filled) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *Filled) GetGmap() uint32 {
@@ -14239,7 +14332,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14251,7 +14344,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14264,7 +14357,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *AddMember) GetGmap() uint32 {
@@ -14325,7 +14418,7 @@ type DropMember struct {
 
 func (x *DropMember) Reset() {
 	*x = DropMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14337,7 +14430,7 @@ func (x *DropMember) String() string {
 func (*DropMember) ProtoMessage() {}
 
 func (x *DropMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14350,7 +14443,7 @@ func (x *DropMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropMember.ProtoReflect.Descriptor instead.
 func (*DropMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *DropMember) GetGmap() uint32 {
@@ -14409,7 +14502,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14421,7 +14514,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14434,7 +14527,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *MoveShards) GetGmap() uint32 {
@@ -14488,7 +14581,7 @@ type ShardsChecked struct {
 
 func (x *ShardsChecked) Reset() {
 	*x = ShardsChecked{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14500,7 +14593,7 @@ func (x *ShardsChecked) String() string {
 func (*ShardsChecked) ProtoMessage() {}
 
 func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14513,7 +14606,7 @@ func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardsChecked.ProtoReflect.Descriptor instead.
 func (*ShardsChecked) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *ShardsChecked) GetGmap() uint32 {
@@ -14575,7 +14668,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14587,7 +14680,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14600,7 +14693,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *Freeze) GetFamily() uint32 {
@@ -14623,7 +14716,7 @@ type SetScrub struct {
 
 func (x *SetScrub) Reset() {
 	*x = SetScrub{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14635,7 +14728,7 @@ func (x *SetScrub) String() string {
 func (*SetScrub) ProtoMessage() {}
 
 func (x *SetScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14648,7 +14741,7 @@ func (x *SetScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScrub.ProtoReflect.Descriptor instead.
 func (*SetScrub) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{143}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *SetScrub) GetEveryS() uint32 {
@@ -14702,7 +14795,7 @@ type Scrubbed struct {
 
 func (x *Scrubbed) Reset() {
 	*x = Scrubbed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14714,7 +14807,7 @@ func (x *Scrubbed) String() string {
 func (*Scrubbed) ProtoMessage() {}
 
 func (x *Scrubbed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14727,7 +14820,7 @@ func (x *Scrubbed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrubbed.ProtoReflect.Descriptor instead.
 func (*Scrubbed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{144}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *Scrubbed) GetGmap() uint32 {
@@ -14843,7 +14936,7 @@ type ScrubFinding struct {
 
 func (x *ScrubFinding) Reset() {
 	*x = ScrubFinding{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14855,7 +14948,7 @@ func (x *ScrubFinding) String() string {
 func (*ScrubFinding) ProtoMessage() {}
 
 func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14868,7 +14961,7 @@ func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubFinding.ProtoReflect.Descriptor instead.
 func (*ScrubFinding) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{145}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *ScrubFinding) GetKind() ScrubFindingKind {
@@ -14931,7 +15024,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14943,7 +15036,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14956,7 +15049,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *Drain) GetName() string {
@@ -14984,7 +15077,7 @@ type Maintain struct {
 
 func (x *Maintain) Reset() {
 	*x = Maintain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14996,7 +15089,7 @@ func (x *Maintain) String() string {
 func (*Maintain) ProtoMessage() {}
 
 func (x *Maintain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15009,7 +15102,7 @@ func (x *Maintain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Maintain.ProtoReflect.Descriptor instead.
 func (*Maintain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{147}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *Maintain) GetName() string {
@@ -15038,7 +15131,7 @@ type Rebalance struct {
 
 func (x *Rebalance) Reset() {
 	*x = Rebalance{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15050,7 +15143,7 @@ func (x *Rebalance) String() string {
 func (*Rebalance) ProtoMessage() {}
 
 func (x *Rebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15063,7 +15156,7 @@ func (x *Rebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebalance.ProtoReflect.Descriptor instead.
 func (*Rebalance) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *Rebalance) GetOff() bool {
@@ -15103,7 +15196,7 @@ type ForceLink struct {
 
 func (x *ForceLink) Reset() {
 	*x = ForceLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15115,7 +15208,7 @@ func (x *ForceLink) String() string {
 func (*ForceLink) ProtoMessage() {}
 
 func (x *ForceLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15128,7 +15221,7 @@ func (x *ForceLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceLink.ProtoReflect.Descriptor instead.
 func (*ForceLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{149}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *ForceLink) GetGmap() uint32 {
@@ -15184,7 +15277,7 @@ type BumpVVer struct {
 
 func (x *BumpVVer) Reset() {
 	*x = BumpVVer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15196,7 +15289,7 @@ func (x *BumpVVer) String() string {
 func (*BumpVVer) ProtoMessage() {}
 
 func (x *BumpVVer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15209,7 +15302,7 @@ func (x *BumpVVer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BumpVVer.ProtoReflect.Descriptor instead.
 func (*BumpVVer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{150}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *BumpVVer) GetDisk() []byte {
@@ -15239,7 +15332,7 @@ type CompleteBarrier struct {
 
 func (x *CompleteBarrier) Reset() {
 	*x = CompleteBarrier{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15251,7 +15344,7 @@ func (x *CompleteBarrier) String() string {
 func (*CompleteBarrier) ProtoMessage() {}
 
 func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15264,7 +15357,7 @@ func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteBarrier.ProtoReflect.Descriptor instead.
 func (*CompleteBarrier) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{151}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *CompleteBarrier) GetDisk() []byte {
@@ -15307,7 +15400,7 @@ type BarrierAnswer struct {
 
 func (x *BarrierAnswer) Reset() {
 	*x = BarrierAnswer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15319,7 +15412,7 @@ func (x *BarrierAnswer) String() string {
 func (*BarrierAnswer) ProtoMessage() {}
 
 func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15332,7 +15425,7 @@ func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BarrierAnswer.ProtoReflect.Descriptor instead.
 func (*BarrierAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{152}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *BarrierAnswer) GetGmap() uint32 {
@@ -15374,7 +15467,7 @@ type CreateToken struct {
 
 func (x *CreateToken) Reset() {
 	*x = CreateToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15386,7 +15479,7 @@ func (x *CreateToken) String() string {
 func (*CreateToken) ProtoMessage() {}
 
 func (x *CreateToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15399,7 +15492,7 @@ func (x *CreateToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateToken.ProtoReflect.Descriptor instead.
 func (*CreateToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{153}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *CreateToken) GetHash() []byte {
@@ -15432,7 +15525,7 @@ type DeleteToken struct {
 
 func (x *DeleteToken) Reset() {
 	*x = DeleteToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15444,7 +15537,7 @@ func (x *DeleteToken) String() string {
 func (*DeleteToken) ProtoMessage() {}
 
 func (x *DeleteToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15457,7 +15550,7 @@ func (x *DeleteToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteToken.ProtoReflect.Descriptor instead.
 func (*DeleteToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{154}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *DeleteToken) GetHash() []byte {
@@ -15476,7 +15569,7 @@ type RemoveAccess struct {
 
 func (x *RemoveAccess) Reset() {
 	*x = RemoveAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15488,7 +15581,7 @@ func (x *RemoveAccess) String() string {
 func (*RemoveAccess) ProtoMessage() {}
 
 func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15501,7 +15594,7 @@ func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveAccess.ProtoReflect.Descriptor instead.
 func (*RemoveAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{155}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *RemoveAccess) GetName() string {
@@ -15524,7 +15617,7 @@ type ChangeAccess struct {
 
 func (x *ChangeAccess) Reset() {
 	*x = ChangeAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15536,7 +15629,7 @@ func (x *ChangeAccess) String() string {
 func (*ChangeAccess) ProtoMessage() {}
 
 func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15549,7 +15642,7 @@ func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeAccess.ProtoReflect.Descriptor instead.
 func (*ChangeAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{156}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *ChangeAccess) GetName() string {
@@ -15594,7 +15687,7 @@ type NoteArrival struct {
 
 func (x *NoteArrival) Reset() {
 	*x = NoteArrival{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15606,7 +15699,7 @@ func (x *NoteArrival) String() string {
 func (*NoteArrival) ProtoMessage() {}
 
 func (x *NoteArrival) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15619,7 +15712,7 @@ func (x *NoteArrival) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteArrival.ProtoReflect.Descriptor instead.
 func (*NoteArrival) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{157}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *NoteArrival) GetDisk() string {
@@ -15674,7 +15767,7 @@ type SetCA struct {
 
 func (x *SetCA) Reset() {
 	*x = SetCA{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15686,7 +15779,7 @@ func (x *SetCA) String() string {
 func (*SetCA) ProtoMessage() {}
 
 func (x *SetCA) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15699,7 +15792,7 @@ func (x *SetCA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCA.ProtoReflect.Descriptor instead.
 func (*SetCA) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{158}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *SetCA) GetCertificate() []byte {
@@ -15773,7 +15866,7 @@ type UpdateNode struct {
 
 func (x *UpdateNode) Reset() {
 	*x = UpdateNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15785,7 +15878,7 @@ func (x *UpdateNode) String() string {
 func (*UpdateNode) ProtoMessage() {}
 
 func (x *UpdateNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15798,7 +15891,7 @@ func (x *UpdateNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNode.ProtoReflect.Descriptor instead.
 func (*UpdateNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{159}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *UpdateNode) GetNode() uint32 {
@@ -15860,7 +15953,7 @@ type SetTimeScale struct {
 
 func (x *SetTimeScale) Reset() {
 	*x = SetTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15872,7 +15965,7 @@ func (x *SetTimeScale) String() string {
 func (*SetTimeScale) ProtoMessage() {}
 
 func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15885,7 +15978,7 @@ func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeScale.ProtoReflect.Descriptor instead.
 func (*SetTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{160}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *SetTimeScale) GetPermille() uint32 {
@@ -15906,7 +15999,7 @@ type Classes struct {
 
 func (x *Classes) Reset() {
 	*x = Classes{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15918,7 +16011,7 @@ func (x *Classes) String() string {
 func (*Classes) ProtoMessage() {}
 
 func (x *Classes) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15931,7 +16024,7 @@ func (x *Classes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Classes.ProtoReflect.Descriptor instead.
 func (*Classes) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{161}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *Classes) GetCopies() string {
@@ -15959,7 +16052,7 @@ type SetBrickClass struct {
 
 func (x *SetBrickClass) Reset() {
 	*x = SetBrickClass{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15971,7 +16064,7 @@ func (x *SetBrickClass) String() string {
 func (*SetBrickClass) ProtoMessage() {}
 
 func (x *SetBrickClass) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15984,7 +16077,7 @@ func (x *SetBrickClass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBrickClass.ProtoReflect.Descriptor instead.
 func (*SetBrickClass) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{162}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *SetBrickClass) GetNode() string {
@@ -16020,7 +16113,7 @@ type RenameClass struct {
 
 func (x *RenameClass) Reset() {
 	*x = RenameClass{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16032,7 +16125,7 @@ func (x *RenameClass) String() string {
 func (*RenameClass) ProtoMessage() {}
 
 func (x *RenameClass) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16045,7 +16138,7 @@ func (x *RenameClass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameClass.ProtoReflect.Descriptor instead.
 func (*RenameClass) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{163}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *RenameClass) GetFrom() string {
@@ -16079,7 +16172,7 @@ type SetDefaultClass struct {
 
 func (x *SetDefaultClass) Reset() {
 	*x = SetDefaultClass{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16091,7 +16184,7 @@ func (x *SetDefaultClass) String() string {
 func (*SetDefaultClass) ProtoMessage() {}
 
 func (x *SetDefaultClass) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16104,7 +16197,7 @@ func (x *SetDefaultClass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetDefaultClass.ProtoReflect.Descriptor instead.
 func (*SetDefaultClass) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{164}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *SetDefaultClass) GetClass() string {
@@ -16124,7 +16217,7 @@ type RequireEncryption struct {
 
 func (x *RequireEncryption) Reset() {
 	*x = RequireEncryption{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16136,7 +16229,7 @@ func (x *RequireEncryption) String() string {
 func (*RequireEncryption) ProtoMessage() {}
 
 func (x *RequireEncryption) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16149,7 +16242,7 @@ func (x *RequireEncryption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequireEncryption.ProtoReflect.Descriptor instead.
 func (*RequireEncryption) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{165}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *RequireEncryption) GetOff() bool {
@@ -16169,7 +16262,7 @@ type AdvanceTimeScale struct {
 
 func (x *AdvanceTimeScale) Reset() {
 	*x = AdvanceTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16181,7 +16274,7 @@ func (x *AdvanceTimeScale) String() string {
 func (*AdvanceTimeScale) ProtoMessage() {}
 
 func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16194,7 +16287,7 @@ func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceTimeScale.ProtoReflect.Descriptor instead.
 func (*AdvanceTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{166}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *AdvanceTimeScale) GetStep() uint64 {
@@ -16214,7 +16307,7 @@ type Hosts struct {
 
 func (x *Hosts) Reset() {
 	*x = Hosts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16226,7 +16319,7 @@ func (x *Hosts) String() string {
 func (*Hosts) ProtoMessage() {}
 
 func (x *Hosts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16239,7 +16332,7 @@ func (x *Hosts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hosts.ProtoReflect.Descriptor instead.
 func (*Hosts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{167}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *Hosts) GetNames() []string {
@@ -16266,7 +16359,7 @@ type BrickFailed struct {
 
 func (x *BrickFailed) Reset() {
 	*x = BrickFailed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16278,7 +16371,7 @@ func (x *BrickFailed) String() string {
 func (*BrickFailed) ProtoMessage() {}
 
 func (x *BrickFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16291,7 +16384,7 @@ func (x *BrickFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickFailed.ProtoReflect.Descriptor instead.
 func (*BrickFailed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{168}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *BrickFailed) GetNode() uint32 {
@@ -16368,7 +16461,7 @@ type BrickSpace struct {
 
 func (x *BrickSpace) Reset() {
 	*x = BrickSpace{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16380,7 +16473,7 @@ func (x *BrickSpace) String() string {
 func (*BrickSpace) ProtoMessage() {}
 
 func (x *BrickSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16393,7 +16486,7 @@ func (x *BrickSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSpace.ProtoReflect.Descriptor instead.
 func (*BrickSpace) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{169}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *BrickSpace) GetNode() uint32 {
@@ -16475,7 +16568,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16487,7 +16580,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16500,7 +16593,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{170}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *Note) GetKind() string {
@@ -16588,7 +16681,7 @@ type CreateDisk struct {
 
 func (x *CreateDisk) Reset() {
 	*x = CreateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16600,7 +16693,7 @@ func (x *CreateDisk) String() string {
 func (*CreateDisk) ProtoMessage() {}
 
 func (x *CreateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16613,7 +16706,7 @@ func (x *CreateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateDisk.ProtoReflect.Descriptor instead.
 func (*CreateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{171}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *CreateDisk) GetId() []byte {
@@ -16829,7 +16922,7 @@ type StepCopy struct {
 
 func (x *StepCopy) Reset() {
 	*x = StepCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16841,7 +16934,7 @@ func (x *StepCopy) String() string {
 func (*StepCopy) ProtoMessage() {}
 
 func (x *StepCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16854,7 +16947,7 @@ func (x *StepCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCopy.ProtoReflect.Descriptor instead.
 func (*StepCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{172}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *StepCopy) GetDisk() []byte {
@@ -16925,7 +17018,7 @@ type AdvanceConversion struct {
 
 func (x *AdvanceConversion) Reset() {
 	*x = AdvanceConversion{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16937,7 +17030,7 @@ func (x *AdvanceConversion) String() string {
 func (*AdvanceConversion) ProtoMessage() {}
 
 func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16950,7 +17043,7 @@ func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceConversion.ProtoReflect.Descriptor instead.
 func (*AdvanceConversion) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{173}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *AdvanceConversion) GetDisk() []byte {
@@ -16988,7 +17081,7 @@ type CopyVerified struct {
 
 func (x *CopyVerified) Reset() {
 	*x = CopyVerified{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17000,7 +17093,7 @@ func (x *CopyVerified) String() string {
 func (*CopyVerified) ProtoMessage() {}
 
 func (x *CopyVerified) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17013,7 +17106,7 @@ func (x *CopyVerified) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyVerified.ProtoReflect.Descriptor instead.
 func (*CopyVerified) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{174}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *CopyVerified) GetDisk() []byte {
@@ -17061,7 +17154,7 @@ type ReleaseHold struct {
 
 func (x *ReleaseHold) Reset() {
 	*x = ReleaseHold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17073,7 +17166,7 @@ func (x *ReleaseHold) String() string {
 func (*ReleaseHold) ProtoMessage() {}
 
 func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17086,7 +17179,7 @@ func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseHold.ProtoReflect.Descriptor instead.
 func (*ReleaseHold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{175}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *ReleaseHold) GetCut() []byte {
@@ -17111,7 +17204,7 @@ type Cut struct {
 
 func (x *Cut) Reset() {
 	*x = Cut{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17123,7 +17216,7 @@ func (x *Cut) String() string {
 func (*Cut) ProtoMessage() {}
 
 func (x *Cut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17136,7 +17229,7 @@ func (x *Cut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cut.ProtoReflect.Descriptor instead.
 func (*Cut) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{176}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *Cut) GetCut() []byte {
@@ -17193,7 +17286,7 @@ type CutDisk struct {
 
 func (x *CutDisk) Reset() {
 	*x = CutDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17205,7 +17298,7 @@ func (x *CutDisk) String() string {
 func (*CutDisk) ProtoMessage() {}
 
 func (x *CutDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17218,7 +17311,7 @@ func (x *CutDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDisk.ProtoReflect.Descriptor instead.
 func (*CutDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{177}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *CutDisk) GetDisk() []byte {
@@ -17308,7 +17401,7 @@ type GMapVersions struct {
 
 func (x *GMapVersions) Reset() {
 	*x = GMapVersions{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17320,7 +17413,7 @@ func (x *GMapVersions) String() string {
 func (*GMapVersions) ProtoMessage() {}
 
 func (x *GMapVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17333,7 +17426,7 @@ func (x *GMapVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMapVersions.ProtoReflect.Descriptor instead.
 func (*GMapVersions) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{178}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *GMapVersions) GetGmap() uint32 {
@@ -17359,7 +17452,7 @@ type RemoveSchedule struct {
 
 func (x *RemoveSchedule) Reset() {
 	*x = RemoveSchedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17371,7 +17464,7 @@ func (x *RemoveSchedule) String() string {
 func (*RemoveSchedule) ProtoMessage() {}
 
 func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17384,7 +17477,7 @@ func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSchedule.ProtoReflect.Descriptor instead.
 func (*RemoveSchedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{179}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *RemoveSchedule) GetName() string {
@@ -17403,7 +17496,7 @@ type RemoveReplication struct {
 
 func (x *RemoveReplication) Reset() {
 	*x = RemoveReplication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17415,7 +17508,7 @@ func (x *RemoveReplication) String() string {
 func (*RemoveReplication) ProtoMessage() {}
 
 func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17428,7 +17521,7 @@ func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplication.ProtoReflect.Descriptor instead.
 func (*RemoveReplication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{180}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{181}
 }
 
 func (x *RemoveReplication) GetDisk() []byte {
@@ -17451,7 +17544,7 @@ type NoteReplicated struct {
 
 func (x *NoteReplicated) Reset() {
 	*x = NoteReplicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17463,7 +17556,7 @@ func (x *NoteReplicated) String() string {
 func (*NoteReplicated) ProtoMessage() {}
 
 func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17476,7 +17569,7 @@ func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteReplicated.ProtoReflect.Descriptor instead.
 func (*NoteReplicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{181}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{182}
 }
 
 func (x *NoteReplicated) GetDisk() []byte {
@@ -17520,7 +17613,7 @@ type MergeEpoch struct {
 
 func (x *MergeEpoch) Reset() {
 	*x = MergeEpoch{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17532,7 +17625,7 @@ func (x *MergeEpoch) String() string {
 func (*MergeEpoch) ProtoMessage() {}
 
 func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17545,7 +17638,7 @@ func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeEpoch.ProtoReflect.Descriptor instead.
 func (*MergeEpoch) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{182}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *MergeEpoch) GetFamily() uint32 {
@@ -17586,7 +17679,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17598,7 +17691,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17611,7 +17704,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{183}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{184}
 }
 
 func (x *DeleteSnapshot) GetDisk() string {
@@ -17651,7 +17744,7 @@ type UpdateDisk struct {
 
 func (x *UpdateDisk) Reset() {
 	*x = UpdateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17663,7 +17756,7 @@ func (x *UpdateDisk) String() string {
 func (*UpdateDisk) ProtoMessage() {}
 
 func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17676,7 +17769,7 @@ func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateDisk.ProtoReflect.Descriptor instead.
 func (*UpdateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{184}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{185}
 }
 
 func (x *UpdateDisk) GetName() string {
@@ -17795,7 +17888,7 @@ type DeleteDisk struct {
 
 func (x *DeleteDisk) Reset() {
 	*x = DeleteDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17807,7 +17900,7 @@ func (x *DeleteDisk) String() string {
 func (*DeleteDisk) ProtoMessage() {}
 
 func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17820,7 +17913,7 @@ func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDisk.ProtoReflect.Descriptor instead.
 func (*DeleteDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{185}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{186}
 }
 
 func (x *DeleteDisk) GetName() string {
@@ -17858,7 +17951,7 @@ type Trash struct {
 
 func (x *Trash) Reset() {
 	*x = Trash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17870,7 +17963,7 @@ func (x *Trash) String() string {
 func (*Trash) ProtoMessage() {}
 
 func (x *Trash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17883,7 +17976,7 @@ func (x *Trash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trash.ProtoReflect.Descriptor instead.
 func (*Trash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{186}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{187}
 }
 
 func (x *Trash) GetKeepS() uint64 {
@@ -17935,7 +18028,7 @@ type TrashEntry struct {
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17947,7 +18040,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17960,7 +18053,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{187}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{188}
 }
 
 func (x *TrashEntry) GetNumber() uint64 {
@@ -18014,7 +18107,7 @@ type SetTrash struct {
 
 func (x *SetTrash) Reset() {
 	*x = SetTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18026,7 +18119,7 @@ func (x *SetTrash) String() string {
 func (*SetTrash) ProtoMessage() {}
 
 func (x *SetTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18039,7 +18132,7 @@ func (x *SetTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTrash.ProtoReflect.Descriptor instead.
 func (*SetTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{188}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{189}
 }
 
 func (x *SetTrash) GetKeepS() uint64 {
@@ -18058,7 +18151,7 @@ type ShortenTrash struct {
 
 func (x *ShortenTrash) Reset() {
 	*x = ShortenTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18070,7 +18163,7 @@ func (x *ShortenTrash) String() string {
 func (*ShortenTrash) ProtoMessage() {}
 
 func (x *ShortenTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18083,7 +18176,7 @@ func (x *ShortenTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenTrash.ProtoReflect.Descriptor instead.
 func (*ShortenTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{189}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{190}
 }
 
 type RestoreTrash struct {
@@ -18097,7 +18190,7 @@ type RestoreTrash struct {
 
 func (x *RestoreTrash) Reset() {
 	*x = RestoreTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18109,7 +18202,7 @@ func (x *RestoreTrash) String() string {
 func (*RestoreTrash) ProtoMessage() {}
 
 func (x *RestoreTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18122,7 +18215,7 @@ func (x *RestoreTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrash.ProtoReflect.Descriptor instead.
 func (*RestoreTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{190}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *RestoreTrash) GetEntry() uint64 {
@@ -18157,7 +18250,7 @@ type EmptyTrash struct {
 
 func (x *EmptyTrash) Reset() {
 	*x = EmptyTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18169,7 +18262,7 @@ func (x *EmptyTrash) String() string {
 func (*EmptyTrash) ProtoMessage() {}
 
 func (x *EmptyTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18182,7 +18275,7 @@ func (x *EmptyTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmptyTrash.ProtoReflect.Descriptor instead.
 func (*EmptyTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{191}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{192}
 }
 
 func (x *EmptyTrash) GetEntries() []uint64 {
@@ -18217,7 +18310,7 @@ type FamilyFreed struct {
 
 func (x *FamilyFreed) Reset() {
 	*x = FamilyFreed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[192]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18229,7 +18322,7 @@ func (x *FamilyFreed) String() string {
 func (*FamilyFreed) ProtoMessage() {}
 
 func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[192]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18242,7 +18335,7 @@ func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FamilyFreed.ProtoReflect.Descriptor instead.
 func (*FamilyFreed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{192}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *FamilyFreed) GetFamily() uint32 {
@@ -18275,7 +18368,7 @@ type CreateTarget struct {
 
 func (x *CreateTarget) Reset() {
 	*x = CreateTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[193]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18287,7 +18380,7 @@ func (x *CreateTarget) String() string {
 func (*CreateTarget) ProtoMessage() {}
 
 func (x *CreateTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[193]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18300,7 +18393,7 @@ func (x *CreateTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTarget.ProtoReflect.Descriptor instead.
 func (*CreateTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{193}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{194}
 }
 
 func (x *CreateTarget) GetName() string {
@@ -18320,7 +18413,7 @@ type DeleteTarget struct {
 
 func (x *DeleteTarget) Reset() {
 	*x = DeleteTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[194]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18332,7 +18425,7 @@ func (x *DeleteTarget) String() string {
 func (*DeleteTarget) ProtoMessage() {}
 
 func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[194]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18345,7 +18438,7 @@ func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTarget.ProtoReflect.Descriptor instead.
 func (*DeleteTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{194}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *DeleteTarget) GetName() string {
@@ -18379,7 +18472,7 @@ type MapLun struct {
 
 func (x *MapLun) Reset() {
 	*x = MapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[195]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18391,7 +18484,7 @@ func (x *MapLun) String() string {
 func (*MapLun) ProtoMessage() {}
 
 func (x *MapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[195]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18404,7 +18497,7 @@ func (x *MapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLun.ProtoReflect.Descriptor instead.
 func (*MapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{195}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{196}
 }
 
 func (x *MapLun) GetTarget() string {
@@ -18482,7 +18575,7 @@ type UnmapLun struct {
 
 func (x *UnmapLun) Reset() {
 	*x = UnmapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[196]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18494,7 +18587,7 @@ func (x *UnmapLun) String() string {
 func (*UnmapLun) ProtoMessage() {}
 
 func (x *UnmapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[196]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18507,7 +18600,7 @@ func (x *UnmapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLun.ProtoReflect.Descriptor instead.
 func (*UnmapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{196}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{197}
 }
 
 func (x *UnmapLun) GetTarget() string {
@@ -18550,7 +18643,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[197]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18562,7 +18655,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[197]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18575,7 +18668,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{197}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *SetAcl) GetTarget() string {
@@ -18618,7 +18711,7 @@ type SetChap struct {
 
 func (x *SetChap) Reset() {
 	*x = SetChap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[198]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18630,7 +18723,7 @@ func (x *SetChap) String() string {
 func (*SetChap) ProtoMessage() {}
 
 func (x *SetChap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[198]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18643,7 +18736,7 @@ func (x *SetChap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChap.ProtoReflect.Descriptor instead.
 func (*SetChap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{198}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{199}
 }
 
 func (x *SetChap) GetTarget() string {
@@ -18672,7 +18765,7 @@ type SwapReservation struct {
 
 func (x *SwapReservation) Reset() {
 	*x = SwapReservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[199]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18684,7 +18777,7 @@ func (x *SwapReservation) String() string {
 func (*SwapReservation) ProtoMessage() {}
 
 func (x *SwapReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[199]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18697,7 +18790,7 @@ func (x *SwapReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwapReservation.ProtoReflect.Descriptor instead.
 func (*SwapReservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{199}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *SwapReservation) GetDisk() []byte {
@@ -18752,7 +18845,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[200]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18764,7 +18857,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[200]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18777,7 +18870,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{200}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{201}
 }
 
 func (x *Message) GetKind() isMessage_Kind {
@@ -18973,7 +19066,7 @@ type Forgot struct {
 
 func (x *Forgot) Reset() {
 	*x = Forgot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[201]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18985,7 +19078,7 @@ func (x *Forgot) String() string {
 func (*Forgot) ProtoMessage() {}
 
 func (x *Forgot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[201]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18998,7 +19091,7 @@ func (x *Forgot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forgot.ProtoReflect.Descriptor instead.
 func (*Forgot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{201}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{202}
 }
 
 func (x *Forgot) GetLast() uint64 {
@@ -19023,7 +19116,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[202]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19035,7 +19128,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[202]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19048,7 +19141,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{202}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *Renew) GetSentNs() int64 {
@@ -19105,7 +19198,7 @@ type Observed struct {
 
 func (x *Observed) Reset() {
 	*x = Observed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[203]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19117,7 +19210,7 @@ func (x *Observed) String() string {
 func (*Observed) ProtoMessage() {}
 
 func (x *Observed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[203]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19130,7 +19223,7 @@ func (x *Observed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Observed.ProtoReflect.Descriptor instead.
 func (*Observed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{203}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{204}
 }
 
 func (x *Observed) GetFindings() []*Finding {
@@ -19169,7 +19262,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[204]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19181,7 +19274,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[204]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19194,7 +19287,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{204}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{205}
 }
 
 func (x *Finding) GetNode() uint32 {
@@ -19257,7 +19350,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[205]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19269,7 +19362,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[205]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19282,7 +19375,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{205}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{206}
 }
 
 func (x *Grant) GetSentNs() int64 {
@@ -19358,7 +19451,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[206]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19370,7 +19463,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[206]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19383,7 +19476,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{206}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{207}
 }
 
 func (x *Propose) GetProposal() []byte {
@@ -19408,7 +19501,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[207]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19420,7 +19513,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[207]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19433,7 +19526,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{207}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{208}
 }
 
 func (x *Refused) GetSession() uint64 {
@@ -19493,7 +19586,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[208]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19505,7 +19598,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[208]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19518,7 +19611,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{208}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{209}
 }
 
 func (x *Piece) GetId() uint64 {
@@ -19573,7 +19666,7 @@ type PieceAck struct {
 
 func (x *PieceAck) Reset() {
 	*x = PieceAck{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[209]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19585,7 +19678,7 @@ func (x *PieceAck) String() string {
 func (*PieceAck) ProtoMessage() {}
 
 func (x *PieceAck) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[209]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19598,7 +19691,7 @@ func (x *PieceAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PieceAck.ProtoReflect.Descriptor instead.
 func (*PieceAck) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{209}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{210}
 }
 
 func (x *PieceAck) GetId() uint64 {
@@ -19630,7 +19723,7 @@ type Complaint struct {
 
 func (x *Complaint) Reset() {
 	*x = Complaint{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[210]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19642,7 +19735,7 @@ func (x *Complaint) String() string {
 func (*Complaint) ProtoMessage() {}
 
 func (x *Complaint) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[210]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19655,7 +19748,7 @@ func (x *Complaint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complaint.ProtoReflect.Descriptor instead.
 func (*Complaint) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{210}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{211}
 }
 
 func (x *Complaint) GetGmap() uint32 {
@@ -19710,7 +19803,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[211]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19722,7 +19815,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[211]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19735,7 +19828,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{211}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{212}
 }
 
 func (x *Release) GetIncarnation() uint64 {
@@ -19756,7 +19849,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[212]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19768,7 +19861,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[212]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19781,7 +19874,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{212}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{213}
 }
 
 func (x *Death) GetNode() uint32 {
@@ -19805,13 +19898,14 @@ type ChangeHost_Gift struct {
 	Chap          *Chap                  `protobuf:"bytes,3,opt,name=chap,proto3" json:"chap,omitempty"`     // the host's account, encrypted for this target
 	LunRule       LunRule                `protobuf:"varint,4,opt,name=lun_rule,json=lunRule,proto3,enum=petal.meta.LunRule" json:"lun_rule,omitempty"`
 	RequireChap   bool                   `protobuf:"varint,5,opt,name=require_chap,json=requireChap,proto3" json:"require_chap,omitempty"` // refuse if the host would get the disk without an account
+	Exclusive     bool                   `protobuf:"varint,6,opt,name=exclusive,proto3" json:"exclusive,omitempty"`                        // refuse if another machine could write to the disk too; since petal 0.5
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ChangeHost_Gift) Reset() {
 	*x = ChangeHost_Gift{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[213]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19823,7 +19917,7 @@ func (x *ChangeHost_Gift) String() string {
 func (*ChangeHost_Gift) ProtoMessage() {}
 
 func (x *ChangeHost_Gift) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[213]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19836,7 +19930,7 @@ func (x *ChangeHost_Gift) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeHost_Gift.ProtoReflect.Descriptor instead.
 func (*ChangeHost_Gift) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92, 0}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93, 0}
 }
 
 func (x *ChangeHost_Gift) GetDisk() string {
@@ -19874,6 +19968,13 @@ func (x *ChangeHost_Gift) GetRequireChap() bool {
 	return false
 }
 
+func (x *ChangeHost_Gift) GetExclusive() bool {
+	if x != nil {
+		return x.Exclusive
+	}
+	return false
+}
+
 type LimitTarget_Texts struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	All           []string               `protobuf:"bytes,1,rep,name=all,proto3" json:"all,omitempty"`
@@ -19883,7 +19984,7 @@ type LimitTarget_Texts struct {
 
 func (x *LimitTarget_Texts) Reset() {
 	*x = LimitTarget_Texts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[214]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19895,7 +19996,7 @@ func (x *LimitTarget_Texts) String() string {
 func (*LimitTarget_Texts) ProtoMessage() {}
 
 func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[214]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19908,7 +20009,7 @@ func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget_Texts.ProtoReflect.Descriptor instead.
 func (*LimitTarget_Texts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95, 0}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96, 0}
 }
 
 func (x *LimitTarget_Texts) GetAll() []string {
@@ -19927,7 +20028,7 @@ type LimitTarget_Numbers struct {
 
 func (x *LimitTarget_Numbers) Reset() {
 	*x = LimitTarget_Numbers{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[215]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[216]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19939,7 +20040,7 @@ func (x *LimitTarget_Numbers) String() string {
 func (*LimitTarget_Numbers) ProtoMessage() {}
 
 func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[215]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[216]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19952,7 +20053,7 @@ func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget_Numbers.ProtoReflect.Descriptor instead.
 func (*LimitTarget_Numbers) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95, 1}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96, 1}
 }
 
 func (x *LimitTarget_Numbers) GetAll() []uint32 {
@@ -19997,7 +20098,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12'\n" +
-	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\xa3\x17\n" +
+	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\xde\x17\n" +
 	"\x05State\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1f\n" +
@@ -20067,7 +20168,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\fdestinations\x18\xcd\x03 \x03(\v2\x17.petal.meta.DestinationR\fdestinations\x120\n" +
 	"\btroubles\x18\x84\x02 \x03(\v2\x13.petal.meta.TroubleR\btroubles\x12(\n" +
 	"\x05trash\x18\x9a\x03 \x01(\v2\x11.petal.meta.TrashR\x05trash\x12*\n" +
-	"\x06guards\x18\x85\x02 \x03(\v2\x11.petal.meta.GuardR\x06guards\x128\n" +
+	"\x06guards\x18\x85\x02 \x03(\v2\x11.petal.meta.GuardR\x06guards\x129\n" +
+	"\x0eformer_exports\x18\xb0\t \x03(\v2\x11.petal.meta.GuardR\rformerExports\x128\n" +
 	"\vlost_blocks\x18\xc0\x02 \x03(\v2\x16.petal.meta.LostBlocksR\n" +
 	"lostBlocks\x12\x1d\n" +
 	"\tencrypted\x18\xb8\x03 \x01(\bR\tencrypted\x12+\n" +
@@ -20160,11 +20262,13 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04over\x18\x05 \x01(\bR\x04over\x12\x12\n" +
 	"\x04node\x18\x06 \x01(\rR\x04node\x12'\n" +
 	"\x05about\x18\a \x01(\v2\x11.petal.meta.AboutR\x05about\x12\x16\n" +
-	"\x06advice\x18\b \x01(\tR\x06advice\"_\n" +
+	"\x06advice\x18\b \x01(\tR\x06advice\"\x94\x01\n" +
 	"\x05Guard\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12*\n" +
 	"\x06target\x18\x02 \x01(\v2\x12.petal.meta.TargetR\x06target\x12\x16\n" +
-	"\x06closed\x18\x03 \x01(\bR\x06closed\"\x89\x01\n" +
+	"\x06closed\x18\x03 \x01(\bR\x06closed\x12\x10\n" +
+	"\x03lun\x18\x04 \x01(\rR\x03lun\x12!\n" +
+	"\fpresent_name\x18\x05 \x01(\tR\vpresentName\"\x89\x01\n" +
 	"\rRecreateRules\x120\n" +
 	"\x05group\x18\x01 \x01(\v2\x1a.petal.meta.InitiatorGroupR\x05group\x12)\n" +
 	"\x06target\x18\x02 \x01(\v2\x11.petal.meta.GuardR\x06target\x12\x1b\n" +
@@ -20766,13 +20870,18 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05users\x18s \x03(\v2\x14.petal.meta.ChapUserR\x05users\x12\x18\n" +
 	"\asubnets\x18t \x03(\tR\asubnets\x12\x14\n" +
 	"\x05nodes\x18u \x03(\rR\x05nodes\x12#\n" +
-	"\rportal_groups\x18v \x03(\rR\fportalGroups\"]\n" +
+	"\rportal_groups\x18v \x03(\rR\fportalGroups\"\x8e\x01\n" +
 	"\x0eInitiatorGroup\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1e\n" +
 	"\n" +
 	"initiators\x18\x02 \x03(\tR\n" +
 	"initiators\x12\x17\n" +
-	"\x06system\x18\xc2\x03 \x01(\tR\x06system\"\xbb\x03\n" +
+	"\x06system\x18\xc2\x03 \x01(\tR\x06system\x12/\n" +
+	"\x06secret\x18\xb0\t \x01(\v2\x16.petal.meta.HostSecretR\x06secret\"D\n" +
+	"\n" +
+	"HostSecret\x12\x1c\n" +
+	"\tencrypted\x18\x01 \x01(\fR\tencrypted\x12\x18\n" +
+	"\adigests\x18\x02 \x03(\fR\adigests\"\x89\x04\n" +
 	"\n" +
 	"ChangeHost\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
@@ -20786,13 +20895,15 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"new_secret\x18\t \x01(\bR\tnewSecret\x12\x15\n" +
 	"\x06in_use\x18\n" +
-	" \x01(\bR\x05inUse\x1a\xab\x01\n" +
+	" \x01(\bR\x05inUse\x12.\n" +
+	"\x06secret\x18\v \x01(\v2\x16.petal.meta.HostSecretR\x06secret\x1a\xc9\x01\n" +
 	"\x04Gift\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x16\n" +
 	"\x06target\x18\x02 \x01(\tR\x06target\x12$\n" +
 	"\x04chap\x18\x03 \x01(\v2\x10.petal.meta.ChapR\x04chap\x12.\n" +
 	"\blun_rule\x18\x04 \x01(\x0e2\x13.petal.meta.LunRuleR\alunRule\x12!\n" +
-	"\frequire_chap\x18\x05 \x01(\bR\vrequireChap\"B\n" +
+	"\frequire_chap\x18\x05 \x01(\bR\vrequireChap\x12\x1c\n" +
+	"\texclusive\x18\x06 \x01(\bR\texclusive\"B\n" +
 	"\bChapUser\x12\x10\n" +
 	"\x03who\x18\x01 \x01(\tR\x03who\x12$\n" +
 	"\x04chap\x18\x02 \x01(\v2\x10.petal.meta.ChapR\x04chap\"c\n" +
@@ -21758,7 +21869,7 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 216)
+var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 217)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(NodeKind)(0),               // 0: petal.meta.NodeKind
 	(ExpiryRule)(0),             // 1: petal.meta.ExpiryRule
@@ -21859,136 +21970,137 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*Chap)(nil),                // 96: petal.meta.Chap
 	(*Target)(nil),              // 97: petal.meta.Target
 	(*InitiatorGroup)(nil),      // 98: petal.meta.InitiatorGroup
-	(*ChangeHost)(nil),          // 99: petal.meta.ChangeHost
-	(*ChapUser)(nil),            // 100: petal.meta.ChapUser
-	(*ChangeGroup)(nil),         // 101: petal.meta.ChangeGroup
-	(*LimitTarget)(nil),         // 102: petal.meta.LimitTarget
-	(*MaskLun)(nil),             // 103: petal.meta.MaskLun
-	(*SetChapUser)(nil),         // 104: petal.meta.SetChapUser
-	(*RenameTarget)(nil),        // 105: petal.meta.RenameTarget
-	(*Reencrypt)(nil),           // 106: petal.meta.Reencrypt
-	(*Reencrypted)(nil),         // 107: petal.meta.Reencrypted
-	(*Reservation)(nil),         // 108: petal.meta.Reservation
-	(*Retired)(nil),             // 109: petal.meta.Retired
-	(*Command)(nil),             // 110: petal.meta.Command
-	(*BoundName)(nil),           // 111: petal.meta.BoundName
-	(*Init)(nil),                // 112: petal.meta.Init
-	(*Start)(nil),               // 113: petal.meta.Start
-	(*SeenLink)(nil),            // 114: petal.meta.SeenLink
-	(*Join)(nil),                // 115: petal.meta.Join
-	(*ReplaceNode)(nil),         // 116: petal.meta.ReplaceNode
-	(*FoundBrick)(nil),          // 117: petal.meta.FoundBrick
-	(*Leave)(nil),               // 118: petal.meta.Leave
-	(*Confirm)(nil),             // 119: petal.meta.Confirm
-	(*OpenBrick)(nil),           // 120: petal.meta.OpenBrick
-	(*BrickSequences)(nil),      // 121: petal.meta.BrickSequences
-	(*BrickSequence)(nil),       // 122: petal.meta.BrickSequence
-	(*DrainBrick)(nil),          // 123: petal.meta.DrainBrick
-	(*RemoveBrick)(nil),         // 124: petal.meta.RemoveBrick
-	(*ReplaceBrick)(nil),        // 125: petal.meta.ReplaceBrick
-	(*BrickResponds)(nil),       // 126: petal.meta.BrickResponds
-	(*Gap)(nil),                 // 127: petal.meta.Gap
-	(*AcceptLoss)(nil),          // 128: petal.meta.AcceptLoss
-	(*SealsRestored)(nil),       // 129: petal.meta.SealsRestored
-	(*KeptCopies)(nil),          // 130: petal.meta.KeptCopies
-	(*KeptCopy)(nil),            // 131: petal.meta.KeptCopy
-	(*Salvage)(nil),             // 132: petal.meta.Salvage
-	(*UpdateKept)(nil),          // 133: petal.meta.UpdateKept
-	(*LostBlocks)(nil),          // 134: petal.meta.LostBlocks
-	(*LostPart)(nil),            // 135: petal.meta.LostPart
-	(*OverwrittenGap)(nil),      // 136: petal.meta.OverwrittenGap
-	(*Reopen)(nil),              // 137: petal.meta.Reopen
-	(*Reconfigure)(nil),         // 138: petal.meta.Reconfigure
-	(*LinkChange)(nil),          // 139: petal.meta.LinkChange
-	(*Fence)(nil),               // 140: petal.meta.Fence
-	(*FenceConfirm)(nil),        // 141: petal.meta.FenceConfirm
-	(*Rejoined)(nil),            // 142: petal.meta.Rejoined
-	(*Diverged)(nil),            // 143: petal.meta.Diverged
-	(*Filled)(nil),              // 144: petal.meta.Filled
-	(*AddMember)(nil),           // 145: petal.meta.AddMember
-	(*DropMember)(nil),          // 146: petal.meta.DropMember
-	(*MoveShards)(nil),          // 147: petal.meta.MoveShards
-	(*ShardsChecked)(nil),       // 148: petal.meta.ShardsChecked
-	(*Freeze)(nil),              // 149: petal.meta.Freeze
-	(*SetScrub)(nil),            // 150: petal.meta.SetScrub
-	(*Scrubbed)(nil),            // 151: petal.meta.Scrubbed
-	(*ScrubFinding)(nil),        // 152: petal.meta.ScrubFinding
-	(*Drain)(nil),               // 153: petal.meta.Drain
-	(*Maintain)(nil),            // 154: petal.meta.Maintain
-	(*Rebalance)(nil),           // 155: petal.meta.Rebalance
-	(*ForceLink)(nil),           // 156: petal.meta.ForceLink
-	(*BumpVVer)(nil),            // 157: petal.meta.BumpVVer
-	(*CompleteBarrier)(nil),     // 158: petal.meta.CompleteBarrier
-	(*BarrierAnswer)(nil),       // 159: petal.meta.BarrierAnswer
-	(*CreateToken)(nil),         // 160: petal.meta.CreateToken
-	(*DeleteToken)(nil),         // 161: petal.meta.DeleteToken
-	(*RemoveAccess)(nil),        // 162: petal.meta.RemoveAccess
-	(*ChangeAccess)(nil),        // 163: petal.meta.ChangeAccess
-	(*NoteArrival)(nil),         // 164: petal.meta.NoteArrival
-	(*SetCA)(nil),               // 165: petal.meta.SetCA
-	(*UpdateNode)(nil),          // 166: petal.meta.UpdateNode
-	(*SetTimeScale)(nil),        // 167: petal.meta.SetTimeScale
-	(*Classes)(nil),             // 168: petal.meta.Classes
-	(*SetBrickClass)(nil),       // 169: petal.meta.SetBrickClass
-	(*RenameClass)(nil),         // 170: petal.meta.RenameClass
-	(*SetDefaultClass)(nil),     // 171: petal.meta.SetDefaultClass
-	(*RequireEncryption)(nil),   // 172: petal.meta.RequireEncryption
-	(*AdvanceTimeScale)(nil),    // 173: petal.meta.AdvanceTimeScale
-	(*Hosts)(nil),               // 174: petal.meta.Hosts
-	(*BrickFailed)(nil),         // 175: petal.meta.BrickFailed
-	(*BrickSpace)(nil),          // 176: petal.meta.BrickSpace
-	(*Note)(nil),                // 177: petal.meta.Note
-	(*CreateDisk)(nil),          // 178: petal.meta.CreateDisk
-	(*StepCopy)(nil),            // 179: petal.meta.StepCopy
-	(*AdvanceConversion)(nil),   // 180: petal.meta.AdvanceConversion
-	(*CopyVerified)(nil),        // 181: petal.meta.CopyVerified
-	(*ReleaseHold)(nil),         // 182: petal.meta.ReleaseHold
-	(*Cut)(nil),                 // 183: petal.meta.Cut
-	(*CutDisk)(nil),             // 184: petal.meta.CutDisk
-	(*GMapVersions)(nil),        // 185: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),      // 186: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil),   // 187: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),      // 188: petal.meta.NoteReplicated
-	(*MergeEpoch)(nil),          // 189: petal.meta.MergeEpoch
-	(*DeleteSnapshot)(nil),      // 190: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),          // 191: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),          // 192: petal.meta.DeleteDisk
-	(*Trash)(nil),               // 193: petal.meta.Trash
-	(*TrashEntry)(nil),          // 194: petal.meta.TrashEntry
-	(*SetTrash)(nil),            // 195: petal.meta.SetTrash
-	(*ShortenTrash)(nil),        // 196: petal.meta.ShortenTrash
-	(*RestoreTrash)(nil),        // 197: petal.meta.RestoreTrash
-	(*EmptyTrash)(nil),          // 198: petal.meta.EmptyTrash
-	(*FamilyFreed)(nil),         // 199: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),        // 200: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),        // 201: petal.meta.DeleteTarget
-	(*MapLun)(nil),              // 202: petal.meta.MapLun
-	(*UnmapLun)(nil),            // 203: petal.meta.UnmapLun
-	(*SetAcl)(nil),              // 204: petal.meta.SetAcl
-	(*SetChap)(nil),             // 205: petal.meta.SetChap
-	(*SwapReservation)(nil),     // 206: petal.meta.SwapReservation
-	(*Message)(nil),             // 207: petal.meta.Message
-	(*Forgot)(nil),              // 208: petal.meta.Forgot
-	(*Renew)(nil),               // 209: petal.meta.Renew
-	(*Observed)(nil),            // 210: petal.meta.Observed
-	(*Finding)(nil),             // 211: petal.meta.Finding
-	(*Grant)(nil),               // 212: petal.meta.Grant
-	(*Propose)(nil),             // 213: petal.meta.Propose
-	(*Refused)(nil),             // 214: petal.meta.Refused
-	(*Piece)(nil),               // 215: petal.meta.Piece
-	(*PieceAck)(nil),            // 216: petal.meta.PieceAck
-	(*Complaint)(nil),           // 217: petal.meta.Complaint
-	(*Release)(nil),             // 218: petal.meta.Release
-	(*Death)(nil),               // 219: petal.meta.Death
-	(*ChangeHost_Gift)(nil),     // 220: petal.meta.ChangeHost.Gift
-	(*LimitTarget_Texts)(nil),   // 221: petal.meta.LimitTarget.Texts
-	(*LimitTarget_Numbers)(nil), // 222: petal.meta.LimitTarget.Numbers
+	(*HostSecret)(nil),          // 99: petal.meta.HostSecret
+	(*ChangeHost)(nil),          // 100: petal.meta.ChangeHost
+	(*ChapUser)(nil),            // 101: petal.meta.ChapUser
+	(*ChangeGroup)(nil),         // 102: petal.meta.ChangeGroup
+	(*LimitTarget)(nil),         // 103: petal.meta.LimitTarget
+	(*MaskLun)(nil),             // 104: petal.meta.MaskLun
+	(*SetChapUser)(nil),         // 105: petal.meta.SetChapUser
+	(*RenameTarget)(nil),        // 106: petal.meta.RenameTarget
+	(*Reencrypt)(nil),           // 107: petal.meta.Reencrypt
+	(*Reencrypted)(nil),         // 108: petal.meta.Reencrypted
+	(*Reservation)(nil),         // 109: petal.meta.Reservation
+	(*Retired)(nil),             // 110: petal.meta.Retired
+	(*Command)(nil),             // 111: petal.meta.Command
+	(*BoundName)(nil),           // 112: petal.meta.BoundName
+	(*Init)(nil),                // 113: petal.meta.Init
+	(*Start)(nil),               // 114: petal.meta.Start
+	(*SeenLink)(nil),            // 115: petal.meta.SeenLink
+	(*Join)(nil),                // 116: petal.meta.Join
+	(*ReplaceNode)(nil),         // 117: petal.meta.ReplaceNode
+	(*FoundBrick)(nil),          // 118: petal.meta.FoundBrick
+	(*Leave)(nil),               // 119: petal.meta.Leave
+	(*Confirm)(nil),             // 120: petal.meta.Confirm
+	(*OpenBrick)(nil),           // 121: petal.meta.OpenBrick
+	(*BrickSequences)(nil),      // 122: petal.meta.BrickSequences
+	(*BrickSequence)(nil),       // 123: petal.meta.BrickSequence
+	(*DrainBrick)(nil),          // 124: petal.meta.DrainBrick
+	(*RemoveBrick)(nil),         // 125: petal.meta.RemoveBrick
+	(*ReplaceBrick)(nil),        // 126: petal.meta.ReplaceBrick
+	(*BrickResponds)(nil),       // 127: petal.meta.BrickResponds
+	(*Gap)(nil),                 // 128: petal.meta.Gap
+	(*AcceptLoss)(nil),          // 129: petal.meta.AcceptLoss
+	(*SealsRestored)(nil),       // 130: petal.meta.SealsRestored
+	(*KeptCopies)(nil),          // 131: petal.meta.KeptCopies
+	(*KeptCopy)(nil),            // 132: petal.meta.KeptCopy
+	(*Salvage)(nil),             // 133: petal.meta.Salvage
+	(*UpdateKept)(nil),          // 134: petal.meta.UpdateKept
+	(*LostBlocks)(nil),          // 135: petal.meta.LostBlocks
+	(*LostPart)(nil),            // 136: petal.meta.LostPart
+	(*OverwrittenGap)(nil),      // 137: petal.meta.OverwrittenGap
+	(*Reopen)(nil),              // 138: petal.meta.Reopen
+	(*Reconfigure)(nil),         // 139: petal.meta.Reconfigure
+	(*LinkChange)(nil),          // 140: petal.meta.LinkChange
+	(*Fence)(nil),               // 141: petal.meta.Fence
+	(*FenceConfirm)(nil),        // 142: petal.meta.FenceConfirm
+	(*Rejoined)(nil),            // 143: petal.meta.Rejoined
+	(*Diverged)(nil),            // 144: petal.meta.Diverged
+	(*Filled)(nil),              // 145: petal.meta.Filled
+	(*AddMember)(nil),           // 146: petal.meta.AddMember
+	(*DropMember)(nil),          // 147: petal.meta.DropMember
+	(*MoveShards)(nil),          // 148: petal.meta.MoveShards
+	(*ShardsChecked)(nil),       // 149: petal.meta.ShardsChecked
+	(*Freeze)(nil),              // 150: petal.meta.Freeze
+	(*SetScrub)(nil),            // 151: petal.meta.SetScrub
+	(*Scrubbed)(nil),            // 152: petal.meta.Scrubbed
+	(*ScrubFinding)(nil),        // 153: petal.meta.ScrubFinding
+	(*Drain)(nil),               // 154: petal.meta.Drain
+	(*Maintain)(nil),            // 155: petal.meta.Maintain
+	(*Rebalance)(nil),           // 156: petal.meta.Rebalance
+	(*ForceLink)(nil),           // 157: petal.meta.ForceLink
+	(*BumpVVer)(nil),            // 158: petal.meta.BumpVVer
+	(*CompleteBarrier)(nil),     // 159: petal.meta.CompleteBarrier
+	(*BarrierAnswer)(nil),       // 160: petal.meta.BarrierAnswer
+	(*CreateToken)(nil),         // 161: petal.meta.CreateToken
+	(*DeleteToken)(nil),         // 162: petal.meta.DeleteToken
+	(*RemoveAccess)(nil),        // 163: petal.meta.RemoveAccess
+	(*ChangeAccess)(nil),        // 164: petal.meta.ChangeAccess
+	(*NoteArrival)(nil),         // 165: petal.meta.NoteArrival
+	(*SetCA)(nil),               // 166: petal.meta.SetCA
+	(*UpdateNode)(nil),          // 167: petal.meta.UpdateNode
+	(*SetTimeScale)(nil),        // 168: petal.meta.SetTimeScale
+	(*Classes)(nil),             // 169: petal.meta.Classes
+	(*SetBrickClass)(nil),       // 170: petal.meta.SetBrickClass
+	(*RenameClass)(nil),         // 171: petal.meta.RenameClass
+	(*SetDefaultClass)(nil),     // 172: petal.meta.SetDefaultClass
+	(*RequireEncryption)(nil),   // 173: petal.meta.RequireEncryption
+	(*AdvanceTimeScale)(nil),    // 174: petal.meta.AdvanceTimeScale
+	(*Hosts)(nil),               // 175: petal.meta.Hosts
+	(*BrickFailed)(nil),         // 176: petal.meta.BrickFailed
+	(*BrickSpace)(nil),          // 177: petal.meta.BrickSpace
+	(*Note)(nil),                // 178: petal.meta.Note
+	(*CreateDisk)(nil),          // 179: petal.meta.CreateDisk
+	(*StepCopy)(nil),            // 180: petal.meta.StepCopy
+	(*AdvanceConversion)(nil),   // 181: petal.meta.AdvanceConversion
+	(*CopyVerified)(nil),        // 182: petal.meta.CopyVerified
+	(*ReleaseHold)(nil),         // 183: petal.meta.ReleaseHold
+	(*Cut)(nil),                 // 184: petal.meta.Cut
+	(*CutDisk)(nil),             // 185: petal.meta.CutDisk
+	(*GMapVersions)(nil),        // 186: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),      // 187: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil),   // 188: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),      // 189: petal.meta.NoteReplicated
+	(*MergeEpoch)(nil),          // 190: petal.meta.MergeEpoch
+	(*DeleteSnapshot)(nil),      // 191: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),          // 192: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),          // 193: petal.meta.DeleteDisk
+	(*Trash)(nil),               // 194: petal.meta.Trash
+	(*TrashEntry)(nil),          // 195: petal.meta.TrashEntry
+	(*SetTrash)(nil),            // 196: petal.meta.SetTrash
+	(*ShortenTrash)(nil),        // 197: petal.meta.ShortenTrash
+	(*RestoreTrash)(nil),        // 198: petal.meta.RestoreTrash
+	(*EmptyTrash)(nil),          // 199: petal.meta.EmptyTrash
+	(*FamilyFreed)(nil),         // 200: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),        // 201: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),        // 202: petal.meta.DeleteTarget
+	(*MapLun)(nil),              // 203: petal.meta.MapLun
+	(*UnmapLun)(nil),            // 204: petal.meta.UnmapLun
+	(*SetAcl)(nil),              // 205: petal.meta.SetAcl
+	(*SetChap)(nil),             // 206: petal.meta.SetChap
+	(*SwapReservation)(nil),     // 207: petal.meta.SwapReservation
+	(*Message)(nil),             // 208: petal.meta.Message
+	(*Forgot)(nil),              // 209: petal.meta.Forgot
+	(*Renew)(nil),               // 210: petal.meta.Renew
+	(*Observed)(nil),            // 211: petal.meta.Observed
+	(*Finding)(nil),             // 212: petal.meta.Finding
+	(*Grant)(nil),               // 213: petal.meta.Grant
+	(*Propose)(nil),             // 214: petal.meta.Propose
+	(*Refused)(nil),             // 215: petal.meta.Refused
+	(*Piece)(nil),               // 216: petal.meta.Piece
+	(*PieceAck)(nil),            // 217: petal.meta.PieceAck
+	(*Complaint)(nil),           // 218: petal.meta.Complaint
+	(*Release)(nil),             // 219: petal.meta.Release
+	(*Death)(nil),               // 220: petal.meta.Death
+	(*ChangeHost_Gift)(nil),     // 221: petal.meta.ChangeHost.Gift
+	(*LimitTarget_Texts)(nil),   // 222: petal.meta.LimitTarget.Texts
+	(*LimitTarget_Numbers)(nil), // 223: petal.meta.LimitTarget.Numbers
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	8,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
 	9,   // 1: petal.meta.Record.entries:type_name -> petal.meta.LogEntry
 	10,  // 2: petal.meta.Record.snapshot:type_name -> petal.meta.Mark
-	110, // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
+	111, // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
 	13,  // 4: petal.meta.Snapshot.state:type_name -> petal.meta.State
 	38,  // 5: petal.meta.State.nodes:type_name -> petal.meta.Node
 	50,  // 6: petal.meta.State.gmaps:type_name -> petal.meta.GMap
@@ -21996,8 +22108,8 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	87,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
 	97,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
 	96,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
-	108, // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
-	109, // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
+	109, // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
+	110, // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
 	40,  // 13: petal.meta.State.links:type_name -> petal.meta.Link
 	36,  // 14: petal.meta.State.conf:type_name -> petal.meta.Conf
 	37,  // 15: petal.meta.State.sessions:type_name -> petal.meta.Session
@@ -22006,7 +22118,7 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	34,  // 18: petal.meta.State.trust:type_name -> petal.meta.Trust
 	32,  // 19: petal.meta.State.recovered:type_name -> petal.meta.Recovered
 	33,  // 20: petal.meta.State.former:type_name -> petal.meta.Former
-	109, // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
+	110, // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
 	47,  // 22: petal.meta.State.access:type_name -> petal.meta.Access
 	98,  // 23: petal.meta.State.initiator_groups:type_name -> petal.meta.InitiatorGroup
 	55,  // 24: petal.meta.State.snapshots:type_name -> petal.meta.DiskSnapshot
@@ -22026,267 +22138,270 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	89,  // 38: petal.meta.State.restores:type_name -> petal.meta.Restore
 	42,  // 39: petal.meta.State.shards:type_name -> petal.meta.Shards
 	44,  // 40: petal.meta.State.scrub:type_name -> petal.meta.Scrub
-	151, // 41: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
+	152, // 41: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
 	14,  // 42: petal.meta.State.deliveries:type_name -> petal.meta.Delivery
 	18,  // 43: petal.meta.State.people:type_name -> petal.meta.People
 	15,  // 44: petal.meta.State.destinations:type_name -> petal.meta.Destination
 	28,  // 45: petal.meta.State.troubles:type_name -> petal.meta.Trouble
-	193, // 46: petal.meta.State.trash:type_name -> petal.meta.Trash
+	194, // 46: petal.meta.State.trash:type_name -> petal.meta.Trash
 	29,  // 47: petal.meta.State.guards:type_name -> petal.meta.Guard
-	134, // 48: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
-	130, // 49: petal.meta.State.kept:type_name -> petal.meta.KeptCopies
-	19,  // 50: petal.meta.People.users:type_name -> petal.meta.User
-	20,  // 51: petal.meta.People.links:type_name -> petal.meta.LoginLink
-	21,  // 52: petal.meta.People.provider:type_name -> petal.meta.OpenID
-	21,  // 53: petal.meta.SetOpenID.provider:type_name -> petal.meta.OpenID
-	49,  // 54: petal.meta.Trouble.about:type_name -> petal.meta.About
-	97,  // 55: petal.meta.Guard.target:type_name -> petal.meta.Target
-	98,  // 56: petal.meta.RecreateRules.group:type_name -> petal.meta.InitiatorGroup
-	29,  // 57: petal.meta.RecreateRules.target:type_name -> petal.meta.Guard
-	35,  // 58: petal.meta.Trust.keys:type_name -> petal.meta.NodeKey
-	0,   // 59: petal.meta.Node.kind:type_name -> petal.meta.NodeKind
-	39,  // 60: petal.meta.Node.further:type_name -> petal.meta.Brick
-	41,  // 61: petal.meta.Link.members:type_name -> petal.meta.LinkMember
-	43,  // 62: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
-	41,  // 63: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
-	41,  // 64: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
-	45,  // 65: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
-	49,  // 66: petal.meta.Event.about:type_name -> petal.meta.About
-	168, // 67: petal.meta.GMap.classes:type_name -> petal.meta.Classes
-	52,  // 68: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
-	53,  // 69: petal.meta.Epoch.references:type_name -> petal.meta.Reference
-	53,  // 70: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
-	58,  // 71: petal.meta.DiskSnapshot.lock:type_name -> petal.meta.Deadline
-	127, // 72: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
-	58,  // 73: petal.meta.DiskSnapshot.expires:type_name -> petal.meta.Deadline
-	56,  // 74: petal.meta.PendingSchedule.to:type_name -> petal.meta.Schedule
-	58,  // 75: petal.meta.PendingSchedule.due:type_name -> petal.meta.Deadline
-	58,  // 76: petal.meta.AutoLock.due:type_name -> petal.meta.Deadline
-	58,  // 77: petal.meta.AutoLock.alarm_until:type_name -> petal.meta.Deadline
-	67,  // 78: petal.meta.Replication.now:type_name -> petal.meta.Replicated
-	58,  // 79: petal.meta.Replication.next_from:type_name -> petal.meta.Deadline
-	68,  // 80: petal.meta.SetBackupStore.store:type_name -> petal.meta.BackupStore
-	71,  // 81: petal.meta.BackupProof.damage:type_name -> petal.meta.BackupDamage
-	70,  // 82: petal.meta.NoteProof.proof:type_name -> petal.meta.BackupProof
-	1,   // 83: petal.meta.BackupPlan.expiry:type_name -> petal.meta.ExpiryRule
-	67,  // 84: petal.meta.BackupPlan.now:type_name -> petal.meta.Replicated
-	75,  // 85: petal.meta.BackupPlan.last:type_name -> petal.meta.BackupResult
-	58,  // 86: petal.meta.BackupPlan.expiry_paused:type_name -> petal.meta.Deadline
-	67,  // 87: petal.meta.NoteBackup.now:type_name -> petal.meta.Replicated
-	75,  // 88: petal.meta.NoteBackup.result:type_name -> petal.meta.BackupResult
-	56,  // 89: petal.meta.Policy.snapshots:type_name -> petal.meta.Schedule
-	78,  // 90: petal.meta.SetPolicy.policy:type_name -> petal.meta.Policy
-	78,  // 91: petal.meta.PendingPolicy.to:type_name -> petal.meta.Policy
-	58,  // 92: petal.meta.PendingPolicy.due:type_name -> petal.meta.Deadline
-	58,  // 93: petal.meta.PolicyMember.paused:type_name -> petal.meta.Deadline
-	58,  // 94: petal.meta.ExpiringBackups.due:type_name -> petal.meta.Deadline
-	93,  // 95: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
-	88,  // 96: petal.meta.Disk.limits:type_name -> petal.meta.Limits
-	194, // 97: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
-	127, // 98: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
-	88,  // 99: petal.meta.Restore.limits:type_name -> petal.meta.Limits
-	90,  // 100: petal.meta.Restore.status:type_name -> petal.meta.RestoreStatus
-	2,   // 101: petal.meta.RestoreStatus.phase:type_name -> petal.meta.RestorePhase
-	90,  // 102: petal.meta.NoteRestore.status:type_name -> petal.meta.RestoreStatus
-	94,  // 103: petal.meta.DiskCopy.conversion:type_name -> petal.meta.Conversion
-	95,  // 104: petal.meta.Target.luns:type_name -> petal.meta.Lun
-	96,  // 105: petal.meta.Target.chap:type_name -> petal.meta.Chap
-	100, // 106: petal.meta.Target.users:type_name -> petal.meta.ChapUser
-	220, // 107: petal.meta.ChangeHost.give:type_name -> petal.meta.ChangeHost.Gift
-	96,  // 108: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
-	221, // 109: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	222, // 110: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
-	222, // 111: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
-	100, // 112: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
-	107, // 113: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
-	107, // 114: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
-	112, // 115: petal.meta.Command.init:type_name -> petal.meta.Init
-	113, // 116: petal.meta.Command.start:type_name -> petal.meta.Start
-	178, // 117: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	191, // 118: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	192, // 119: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	199, // 120: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	200, // 121: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	201, // 122: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	202, // 123: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	203, // 124: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	204, // 125: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	205, // 126: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	206, // 127: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
-	115, // 128: petal.meta.Command.join:type_name -> petal.meta.Join
-	118, // 129: petal.meta.Command.leave:type_name -> petal.meta.Leave
-	119, // 130: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
-	137, // 131: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
-	138, // 132: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
-	140, // 133: petal.meta.Command.fence:type_name -> petal.meta.Fence
-	141, // 134: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
-	142, // 135: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
-	144, // 136: petal.meta.Command.filled:type_name -> petal.meta.Filled
-	143, // 137: petal.meta.Command.diverged:type_name -> petal.meta.Diverged
-	156, // 138: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
-	157, // 139: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
-	158, // 140: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
-	160, // 141: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
-	161, // 142: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
-	165, // 143: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
-	166, // 144: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
-	177, // 145: petal.meta.Command.note:type_name -> petal.meta.Note
-	175, // 146: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	176, // 147: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
-	145, // 148: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
-	146, // 149: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
-	153, // 150: petal.meta.Command.drain:type_name -> petal.meta.Drain
-	155, // 151: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
-	154, // 152: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
-	120, // 153: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
-	123, // 154: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
-	124, // 155: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
-	125, // 156: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
-	126, // 157: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
-	121, // 158: petal.meta.Command.brick_sequences:type_name -> petal.meta.BrickSequences
-	47,  // 159: petal.meta.Command.create_access:type_name -> petal.meta.Access
-	162, // 160: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
-	163, // 161: petal.meta.Command.change_access:type_name -> petal.meta.ChangeAccess
-	164, // 162: petal.meta.Command.note_arrival:type_name -> petal.meta.NoteArrival
-	86,  // 163: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	182, // 164: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	183, // 165: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	190, // 166: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	189, // 167: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
-	54,  // 168: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
-	56,  // 169: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	186, // 170: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
-	59,  // 171: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
-	60,  // 172: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
-	61,  // 173: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
-	64,  // 174: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
-	65,  // 175: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
-	66,  // 176: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	187, // 177: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	188, // 178: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
-	69,  // 179: petal.meta.Command.set_backup_store:type_name -> petal.meta.SetBackupStore
-	73,  // 180: petal.meta.Command.remove_backup_store:type_name -> petal.meta.RemoveBackupStore
-	74,  // 181: petal.meta.Command.set_backup_plan:type_name -> petal.meta.BackupPlan
-	76,  // 182: petal.meta.Command.remove_backup_plan:type_name -> petal.meta.RemoveBackupPlan
-	77,  // 183: petal.meta.Command.note_backup:type_name -> petal.meta.NoteBackup
-	72,  // 184: petal.meta.Command.note_proof:type_name -> petal.meta.NoteProof
-	79,  // 185: petal.meta.Command.set_policy:type_name -> petal.meta.SetPolicy
-	80,  // 186: petal.meta.Command.remove_policy:type_name -> petal.meta.RemovePolicy
-	81,  // 187: petal.meta.Command.release_disks:type_name -> petal.meta.ReleaseDisks
-	82,  // 188: petal.meta.Command.backups_deleted:type_name -> petal.meta.BackupsDeleted
-	179, // 189: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
-	147, // 190: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
-	148, // 191: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
-	149, // 192: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
-	150, // 193: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
-	151, // 194: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
-	101, // 195: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
-	102, // 196: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
-	103, // 197: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
-	104, // 198: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
-	105, // 199: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
-	106, // 200: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
-	99,  // 201: petal.meta.Command.change_host:type_name -> petal.meta.ChangeHost
-	14,  // 202: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
-	128, // 203: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
-	134, // 204: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
-	129, // 205: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
-	28,  // 206: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
-	29,  // 207: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
-	172, // 208: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
-	169, // 209: petal.meta.Command.set_brick_class:type_name -> petal.meta.SetBrickClass
-	170, // 210: petal.meta.Command.rename_class:type_name -> petal.meta.RenameClass
-	171, // 211: petal.meta.Command.set_default_class:type_name -> petal.meta.SetDefaultClass
-	132, // 212: petal.meta.Command.salvage:type_name -> petal.meta.Salvage
-	133, // 213: petal.meta.Command.update_kept:type_name -> petal.meta.UpdateKept
-	167, // 214: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
-	173, // 215: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
-	22,  // 216: petal.meta.Command.add_user:type_name -> petal.meta.AddUser
-	23,  // 217: petal.meta.Command.change_user:type_name -> petal.meta.ChangeUser
-	24,  // 218: petal.meta.Command.remove_user:type_name -> petal.meta.RemoveUser
-	25,  // 219: petal.meta.Command.create_login_link:type_name -> petal.meta.CreateLoginLink
-	26,  // 220: petal.meta.Command.use_login_link:type_name -> petal.meta.UseLoginLink
-	27,  // 221: petal.meta.Command.set_open_id:type_name -> petal.meta.SetOpenID
-	16,  // 222: petal.meta.Command.set_destination:type_name -> petal.meta.SetDestination
-	17,  // 223: petal.meta.Command.drop_destination:type_name -> petal.meta.DropDestination
-	89,  // 224: petal.meta.Command.start_restore:type_name -> petal.meta.Restore
-	91,  // 225: petal.meta.Command.note_restore:type_name -> petal.meta.NoteRestore
-	92,  // 226: petal.meta.Command.cancel_restore:type_name -> petal.meta.CancelRestore
-	195, // 227: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
-	196, // 228: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
-	197, // 229: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
-	30,  // 230: petal.meta.Command.recreate_rules:type_name -> petal.meta.RecreateRules
-	198, // 231: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
-	31,  // 232: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
-	116, // 233: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
-	180, // 234: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
-	181, // 235: petal.meta.Command.copy_verified:type_name -> petal.meta.CopyVerified
-	111, // 236: petal.meta.Command.names:type_name -> petal.meta.BoundName
-	0,   // 237: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
-	114, // 238: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 239: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
-	115, // 240: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
-	117, // 241: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
-	114, // 242: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	122, // 243: petal.meta.BrickSequences.bricks:type_name -> petal.meta.BrickSequence
-	41,  // 244: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
-	131, // 245: petal.meta.KeptCopies.copies:type_name -> petal.meta.KeptCopy
-	132, // 246: petal.meta.KeptCopy.salvages:type_name -> petal.meta.Salvage
-	133, // 247: petal.meta.UpdateKept.more:type_name -> petal.meta.UpdateKept
-	135, // 248: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
-	136, // 249: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
-	137, // 250: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	139, // 251: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	140, // 252: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	141, // 253: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	142, // 254: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	143, // 255: petal.meta.Diverged.more:type_name -> petal.meta.Diverged
-	144, // 256: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	145, // 257: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	146, // 258: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	41,  // 259: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	147, // 260: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	45,  // 261: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	152, // 262: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
-	3,   // 263: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	159, // 264: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	35,  // 265: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
-	174, // 266: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
-	114, // 267: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	49,  // 268: petal.meta.Note.about:type_name -> petal.meta.About
-	5,   // 269: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	29,  // 270: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
-	168, // 271: petal.meta.CreateDisk.classes:type_name -> petal.meta.Classes
-	184, // 272: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	185, // 273: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	4,   // 274: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	67,  // 275: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	88,  // 276: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	58,  // 277: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
-	58,  // 278: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
-	6,   // 279: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
-	5,   // 280: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	29,  // 281: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
-	96,  // 282: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	209, // 283: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	212, // 284: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	213, // 285: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	214, // 286: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	215, // 287: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	216, // 288: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	217, // 289: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	218, // 290: petal.meta.Message.release:type_name -> petal.meta.Release
-	219, // 291: petal.meta.Message.death:type_name -> petal.meta.Death
-	208, // 292: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	210, // 293: petal.meta.Renew.observed:type_name -> petal.meta.Observed
-	211, // 294: petal.meta.Observed.findings:type_name -> petal.meta.Finding
-	96,  // 295: petal.meta.ChangeHost.Gift.chap:type_name -> petal.meta.Chap
-	5,   // 296: petal.meta.ChangeHost.Gift.lun_rule:type_name -> petal.meta.LunRule
-	297, // [297:297] is the sub-list for method output_type
-	297, // [297:297] is the sub-list for method input_type
-	297, // [297:297] is the sub-list for extension type_name
-	297, // [297:297] is the sub-list for extension extendee
-	0,   // [0:297] is the sub-list for field type_name
+	29,  // 48: petal.meta.State.former_exports:type_name -> petal.meta.Guard
+	135, // 49: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
+	131, // 50: petal.meta.State.kept:type_name -> petal.meta.KeptCopies
+	19,  // 51: petal.meta.People.users:type_name -> petal.meta.User
+	20,  // 52: petal.meta.People.links:type_name -> petal.meta.LoginLink
+	21,  // 53: petal.meta.People.provider:type_name -> petal.meta.OpenID
+	21,  // 54: petal.meta.SetOpenID.provider:type_name -> petal.meta.OpenID
+	49,  // 55: petal.meta.Trouble.about:type_name -> petal.meta.About
+	97,  // 56: petal.meta.Guard.target:type_name -> petal.meta.Target
+	98,  // 57: petal.meta.RecreateRules.group:type_name -> petal.meta.InitiatorGroup
+	29,  // 58: petal.meta.RecreateRules.target:type_name -> petal.meta.Guard
+	35,  // 59: petal.meta.Trust.keys:type_name -> petal.meta.NodeKey
+	0,   // 60: petal.meta.Node.kind:type_name -> petal.meta.NodeKind
+	39,  // 61: petal.meta.Node.further:type_name -> petal.meta.Brick
+	41,  // 62: petal.meta.Link.members:type_name -> petal.meta.LinkMember
+	43,  // 63: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
+	41,  // 64: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
+	41,  // 65: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
+	45,  // 66: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
+	49,  // 67: petal.meta.Event.about:type_name -> petal.meta.About
+	169, // 68: petal.meta.GMap.classes:type_name -> petal.meta.Classes
+	52,  // 69: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
+	53,  // 70: petal.meta.Epoch.references:type_name -> petal.meta.Reference
+	53,  // 71: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
+	58,  // 72: petal.meta.DiskSnapshot.lock:type_name -> petal.meta.Deadline
+	128, // 73: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
+	58,  // 74: petal.meta.DiskSnapshot.expires:type_name -> petal.meta.Deadline
+	56,  // 75: petal.meta.PendingSchedule.to:type_name -> petal.meta.Schedule
+	58,  // 76: petal.meta.PendingSchedule.due:type_name -> petal.meta.Deadline
+	58,  // 77: petal.meta.AutoLock.due:type_name -> petal.meta.Deadline
+	58,  // 78: petal.meta.AutoLock.alarm_until:type_name -> petal.meta.Deadline
+	67,  // 79: petal.meta.Replication.now:type_name -> petal.meta.Replicated
+	58,  // 80: petal.meta.Replication.next_from:type_name -> petal.meta.Deadline
+	68,  // 81: petal.meta.SetBackupStore.store:type_name -> petal.meta.BackupStore
+	71,  // 82: petal.meta.BackupProof.damage:type_name -> petal.meta.BackupDamage
+	70,  // 83: petal.meta.NoteProof.proof:type_name -> petal.meta.BackupProof
+	1,   // 84: petal.meta.BackupPlan.expiry:type_name -> petal.meta.ExpiryRule
+	67,  // 85: petal.meta.BackupPlan.now:type_name -> petal.meta.Replicated
+	75,  // 86: petal.meta.BackupPlan.last:type_name -> petal.meta.BackupResult
+	58,  // 87: petal.meta.BackupPlan.expiry_paused:type_name -> petal.meta.Deadline
+	67,  // 88: petal.meta.NoteBackup.now:type_name -> petal.meta.Replicated
+	75,  // 89: petal.meta.NoteBackup.result:type_name -> petal.meta.BackupResult
+	56,  // 90: petal.meta.Policy.snapshots:type_name -> petal.meta.Schedule
+	78,  // 91: petal.meta.SetPolicy.policy:type_name -> petal.meta.Policy
+	78,  // 92: petal.meta.PendingPolicy.to:type_name -> petal.meta.Policy
+	58,  // 93: petal.meta.PendingPolicy.due:type_name -> petal.meta.Deadline
+	58,  // 94: petal.meta.PolicyMember.paused:type_name -> petal.meta.Deadline
+	58,  // 95: petal.meta.ExpiringBackups.due:type_name -> petal.meta.Deadline
+	93,  // 96: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
+	88,  // 97: petal.meta.Disk.limits:type_name -> petal.meta.Limits
+	195, // 98: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
+	128, // 99: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
+	88,  // 100: petal.meta.Restore.limits:type_name -> petal.meta.Limits
+	90,  // 101: petal.meta.Restore.status:type_name -> petal.meta.RestoreStatus
+	2,   // 102: petal.meta.RestoreStatus.phase:type_name -> petal.meta.RestorePhase
+	90,  // 103: petal.meta.NoteRestore.status:type_name -> petal.meta.RestoreStatus
+	94,  // 104: petal.meta.DiskCopy.conversion:type_name -> petal.meta.Conversion
+	95,  // 105: petal.meta.Target.luns:type_name -> petal.meta.Lun
+	96,  // 106: petal.meta.Target.chap:type_name -> petal.meta.Chap
+	101, // 107: petal.meta.Target.users:type_name -> petal.meta.ChapUser
+	99,  // 108: petal.meta.InitiatorGroup.secret:type_name -> petal.meta.HostSecret
+	221, // 109: petal.meta.ChangeHost.give:type_name -> petal.meta.ChangeHost.Gift
+	99,  // 110: petal.meta.ChangeHost.secret:type_name -> petal.meta.HostSecret
+	96,  // 111: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
+	222, // 112: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	223, // 113: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
+	223, // 114: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	101, // 115: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
+	108, // 116: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
+	108, // 117: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
+	113, // 118: petal.meta.Command.init:type_name -> petal.meta.Init
+	114, // 119: petal.meta.Command.start:type_name -> petal.meta.Start
+	179, // 120: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	192, // 121: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	193, // 122: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	200, // 123: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	201, // 124: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	202, // 125: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	203, // 126: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	204, // 127: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	205, // 128: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	206, // 129: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	207, // 130: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	116, // 131: petal.meta.Command.join:type_name -> petal.meta.Join
+	119, // 132: petal.meta.Command.leave:type_name -> petal.meta.Leave
+	120, // 133: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
+	138, // 134: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
+	139, // 135: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
+	141, // 136: petal.meta.Command.fence:type_name -> petal.meta.Fence
+	142, // 137: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
+	143, // 138: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
+	145, // 139: petal.meta.Command.filled:type_name -> petal.meta.Filled
+	144, // 140: petal.meta.Command.diverged:type_name -> petal.meta.Diverged
+	157, // 141: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
+	158, // 142: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
+	159, // 143: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
+	161, // 144: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
+	162, // 145: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
+	166, // 146: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
+	167, // 147: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
+	178, // 148: petal.meta.Command.note:type_name -> petal.meta.Note
+	176, // 149: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	177, // 150: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	146, // 151: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
+	147, // 152: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
+	154, // 153: petal.meta.Command.drain:type_name -> petal.meta.Drain
+	156, // 154: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
+	155, // 155: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
+	121, // 156: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
+	124, // 157: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
+	125, // 158: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
+	126, // 159: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
+	127, // 160: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
+	122, // 161: petal.meta.Command.brick_sequences:type_name -> petal.meta.BrickSequences
+	47,  // 162: petal.meta.Command.create_access:type_name -> petal.meta.Access
+	163, // 163: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
+	164, // 164: petal.meta.Command.change_access:type_name -> petal.meta.ChangeAccess
+	165, // 165: petal.meta.Command.note_arrival:type_name -> petal.meta.NoteArrival
+	86,  // 166: petal.meta.Command.hold:type_name -> petal.meta.Hold
+	183, // 167: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	184, // 168: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	191, // 169: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	190, // 170: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
+	54,  // 171: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
+	56,  // 172: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
+	187, // 173: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	59,  // 174: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
+	60,  // 175: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
+	61,  // 176: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
+	64,  // 177: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
+	65,  // 178: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
+	66,  // 179: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
+	188, // 180: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	189, // 181: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	69,  // 182: petal.meta.Command.set_backup_store:type_name -> petal.meta.SetBackupStore
+	73,  // 183: petal.meta.Command.remove_backup_store:type_name -> petal.meta.RemoveBackupStore
+	74,  // 184: petal.meta.Command.set_backup_plan:type_name -> petal.meta.BackupPlan
+	76,  // 185: petal.meta.Command.remove_backup_plan:type_name -> petal.meta.RemoveBackupPlan
+	77,  // 186: petal.meta.Command.note_backup:type_name -> petal.meta.NoteBackup
+	72,  // 187: petal.meta.Command.note_proof:type_name -> petal.meta.NoteProof
+	79,  // 188: petal.meta.Command.set_policy:type_name -> petal.meta.SetPolicy
+	80,  // 189: petal.meta.Command.remove_policy:type_name -> petal.meta.RemovePolicy
+	81,  // 190: petal.meta.Command.release_disks:type_name -> petal.meta.ReleaseDisks
+	82,  // 191: petal.meta.Command.backups_deleted:type_name -> petal.meta.BackupsDeleted
+	180, // 192: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	148, // 193: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
+	149, // 194: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
+	150, // 195: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
+	151, // 196: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
+	152, // 197: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
+	102, // 198: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
+	103, // 199: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
+	104, // 200: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
+	105, // 201: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
+	106, // 202: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
+	107, // 203: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
+	100, // 204: petal.meta.Command.change_host:type_name -> petal.meta.ChangeHost
+	14,  // 205: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
+	129, // 206: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
+	135, // 207: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
+	130, // 208: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
+	28,  // 209: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
+	29,  // 210: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
+	173, // 211: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
+	170, // 212: petal.meta.Command.set_brick_class:type_name -> petal.meta.SetBrickClass
+	171, // 213: petal.meta.Command.rename_class:type_name -> petal.meta.RenameClass
+	172, // 214: petal.meta.Command.set_default_class:type_name -> petal.meta.SetDefaultClass
+	133, // 215: petal.meta.Command.salvage:type_name -> petal.meta.Salvage
+	134, // 216: petal.meta.Command.update_kept:type_name -> petal.meta.UpdateKept
+	168, // 217: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
+	174, // 218: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
+	22,  // 219: petal.meta.Command.add_user:type_name -> petal.meta.AddUser
+	23,  // 220: petal.meta.Command.change_user:type_name -> petal.meta.ChangeUser
+	24,  // 221: petal.meta.Command.remove_user:type_name -> petal.meta.RemoveUser
+	25,  // 222: petal.meta.Command.create_login_link:type_name -> petal.meta.CreateLoginLink
+	26,  // 223: petal.meta.Command.use_login_link:type_name -> petal.meta.UseLoginLink
+	27,  // 224: petal.meta.Command.set_open_id:type_name -> petal.meta.SetOpenID
+	16,  // 225: petal.meta.Command.set_destination:type_name -> petal.meta.SetDestination
+	17,  // 226: petal.meta.Command.drop_destination:type_name -> petal.meta.DropDestination
+	89,  // 227: petal.meta.Command.start_restore:type_name -> petal.meta.Restore
+	91,  // 228: petal.meta.Command.note_restore:type_name -> petal.meta.NoteRestore
+	92,  // 229: petal.meta.Command.cancel_restore:type_name -> petal.meta.CancelRestore
+	196, // 230: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
+	197, // 231: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
+	198, // 232: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
+	30,  // 233: petal.meta.Command.recreate_rules:type_name -> petal.meta.RecreateRules
+	199, // 234: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
+	31,  // 235: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
+	117, // 236: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
+	181, // 237: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
+	182, // 238: petal.meta.Command.copy_verified:type_name -> petal.meta.CopyVerified
+	112, // 239: petal.meta.Command.names:type_name -> petal.meta.BoundName
+	0,   // 240: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
+	115, // 241: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 242: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
+	116, // 243: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
+	118, // 244: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
+	115, // 245: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	123, // 246: petal.meta.BrickSequences.bricks:type_name -> petal.meta.BrickSequence
+	41,  // 247: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
+	132, // 248: petal.meta.KeptCopies.copies:type_name -> petal.meta.KeptCopy
+	133, // 249: petal.meta.KeptCopy.salvages:type_name -> petal.meta.Salvage
+	134, // 250: petal.meta.UpdateKept.more:type_name -> petal.meta.UpdateKept
+	136, // 251: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
+	137, // 252: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
+	138, // 253: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	140, // 254: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	141, // 255: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	142, // 256: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	143, // 257: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	144, // 258: petal.meta.Diverged.more:type_name -> petal.meta.Diverged
+	145, // 259: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	146, // 260: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	147, // 261: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	41,  // 262: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	148, // 263: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	45,  // 264: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	153, // 265: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	3,   // 266: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	160, // 267: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	35,  // 268: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
+	175, // 269: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
+	115, // 270: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	49,  // 271: petal.meta.Note.about:type_name -> petal.meta.About
+	5,   // 272: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	29,  // 273: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
+	169, // 274: petal.meta.CreateDisk.classes:type_name -> petal.meta.Classes
+	185, // 275: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	186, // 276: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	4,   // 277: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	67,  // 278: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	88,  // 279: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	58,  // 280: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
+	58,  // 281: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
+	6,   // 282: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
+	5,   // 283: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	29,  // 284: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
+	96,  // 285: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	210, // 286: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	213, // 287: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	214, // 288: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	215, // 289: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	216, // 290: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	217, // 291: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	218, // 292: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	219, // 293: petal.meta.Message.release:type_name -> petal.meta.Release
+	220, // 294: petal.meta.Message.death:type_name -> petal.meta.Death
+	209, // 295: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	211, // 296: petal.meta.Renew.observed:type_name -> petal.meta.Observed
+	212, // 297: petal.meta.Observed.findings:type_name -> petal.meta.Finding
+	96,  // 298: petal.meta.ChangeHost.Gift.chap:type_name -> petal.meta.Chap
+	5,   // 299: petal.meta.ChangeHost.Gift.lun_rule:type_name -> petal.meta.LunRule
+	300, // [300:300] is the sub-list for method output_type
+	300, // [300:300] is the sub-list for method input_type
+	300, // [300:300] is the sub-list for extension type_name
+	300, // [300:300] is the sub-list for extension extendee
+	0,   // [0:300] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -22297,7 +22412,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 	file_cluster_meta_metapb_meta_proto_msgTypes[6].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[61].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[81].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[103].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[104].OneofWrappers = []any{
 		(*Command_Init)(nil),
 		(*Command_Start)(nil),
 		(*Command_CreateDisk)(nil),
@@ -22420,18 +22535,18 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_AdvanceConversion)(nil),
 		(*Command_CopyVerified)(nil),
 	}
-	file_cluster_meta_metapb_meta_proto_msgTypes[112].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[126].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[138].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[113].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[127].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[139].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[143].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[156].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[159].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[169].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[177].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[181].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[184].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[200].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[140].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[144].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[157].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[160].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[170].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[178].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[182].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[185].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[201].OneofWrappers = []any{
 		(*Message_Raft)(nil),
 		(*Message_Renew)(nil),
 		(*Message_Grant)(nil),
@@ -22450,7 +22565,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   216,
+			NumMessages:   217,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

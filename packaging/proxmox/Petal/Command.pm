@@ -64,7 +64,7 @@ sub run {
         return undef if grep { $_ eq $kind } ($options{accept} // [])->@*;
         return undef if $lost && $options{done} && $kind =~ /^(exists|not_found)$/ && $options{done}->();
         # Proxmox VE knows that no guest uses the volume, so a host that has left without a logout has crashed or was fenced.
-        if ($code eq 'host_absent' && !grep { $_ eq '--force' } @$arguments) {
+        if ($code eq 'host_absent' && !$options{once} && !grep { $_ eq '--force' } @$arguments) {
             $arguments = [@$arguments, '--force'];
             next;
         }

@@ -238,7 +238,7 @@ sub remove_views {
         my $disk = checked('disk name', $view->{name});
         my $here = $disk eq $self->disk($volume, $view->{labels}{'pve-snapshot'} // '');
         next if eval { $self->remove_disk($disk, once => !$here); 1 };
-        die $@ if $self->{petal}->code !~ /^(has_sessions|node_silent|device_busy)$/;
+        die $@ if $self->{petal}->code !~ /^(has_sessions|node_silent|host_absent|device_busy)$/;
         warn "the read-only clone $disk of volume $volume is left: $@";
     }
 }

@@ -61,7 +61,8 @@ type (
 		Disk       string   `json:"disk" scope:"disk"`
 		LUN        *uint16  `json:"lun,omitempty" maximum:"255"`
 		Initiators []string `json:"initiators,omitempty" scope:"host" doc:"initiators and groups that see the LUN; default: those of the disk's stored access rules, or all that may log in"`
-		Open       bool     `json:"open,omitempty" doc:"do not apply the stored access rules of the disk"`
+		Open       bool     `json:"open,omitempty" doc:"do not apply the stored access rules of the disk; needed if nothing would restrict the LUN"`
+		Force      bool     `json:"force,omitempty" doc:"use the LUN even if hosts may still send the writes of another disk to it"`
 	}
 	NameBody struct {
 		Name string `json:"name" scope:"target"`
