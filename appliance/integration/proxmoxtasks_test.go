@@ -30,6 +30,43 @@ func TestProxmoxTasks(t *testing.T) {
 			%s`, vmid, code))
 	}
 
+	withSecret := func(t *testing.T, name, target string) initiator.Options {
+		script, err := d.client().Hosts().Script(t.Context(), "pve-fast.hosts")
+		if err != nil || script.Secrets[target] == "" {
+			t.Fatalf("the host has no secret for %s (%v)", target, err)
+		}
+		return initiator.Options{Name: name, User: "pve-fast.hosts", Secret: script.Secrets[target]}
+	}
+
+	t.Run("CHAP for an existing volume", func(t *testing.T) {
+		const disk, machine = "pve-fast.vm-600-disk-0", "iqn.2026-11.petal.test:pve3"
+		url := initiator.URL{Host: d.portal(1), Target: "iqn.2026-11.petal:" + disk}
+		d.well("target", "group", "add", "pve-fast.hosts", machine)
+		d.well("disk", "create", disk, "--size", "1MiB", "--to", "pve-fast.hosts")
+		d.well("target", "chap", url.Target, "--clear")
+		s, err := initiator.Dial(t.Context(), url, initiator.Options{Name: machine})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer s.Close()
+		const (
+			here  = `require File::Path; File::Path::make_path("$dir/host/etc/pve/local/qemu-server"); spew("$dir/host/etc/pve/local/qemu-server/600.conf", '');`
+			start = `activate_volumes([$disks[0]]); is(0 + !!petal(qw(disk show), disk_of($disks[0]))->{chap}, %d, '%s');
+				unlink("$dir/host/etc/pve/local/qemu-server/600.conf"); deactivate_volumes([$disks[0]]);`
+		)
+		task(t, 600, here+fmt.Sprintf(start, 0, "a machine is logged in"))
+		if err := s.Logout(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		task(t, 600, fmt.Sprintf(start, 0, "the guest may be migrating"))
+		task(t, 600, here+fmt.Sprintf(start, 1, "the guest starts"))
+		if s, err := initiator.Dial(t.Context(), url, initiator.Options{Name: machine}); err == nil {
+			s.Close()
+			t.Error("the name of a machine is enough to log in")
+		}
+		withSecret(t, machine, url.Target)
+	})
+
 	t.Run("locked snapshots", func(t *testing.T) {
 		task(t, 100, `
 			my $disk = vdisk_alloc('fast', 100, 'raw', undef, 1024);
@@ -106,7 +143,7 @@ func TestProxmoxTasks(t *testing.T) {
 		const other = "iqn.2026-11.petal.test:pve2"
 		d.well("target", "group", "add", "pve-fast.hosts", other)
 		url := initiator.URL{Host: d.portal(1), Target: "iqn.2026-11.petal:pve-fast.vm-400-disk-1"}
-		s, err := initiator.Dial(t.Context(), url, initiator.Options{Name: other})
+		s, err := initiator.Dial(t.Context(), url, withSecret(t, other, url.Target))
 		if err != nil {
 			t.Fatal(err)
 		}

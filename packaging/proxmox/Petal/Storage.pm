@@ -3,7 +3,7 @@ package Petal::Storage;
 # The volumes of one Proxmox VE storage, as disks of a petal cluster. It knows nothing of Proxmox's own modules.
 #
 # A volume is a disk whose name begins with the storage's prefix. Each disk has its own target, which admits the
-# group PREFIXhosts. A snapshot is read through a "view": a read-only clone that belongs to one host.
+# petal host PREFIXhosts, with CHAP. A snapshot is read through a "view": a read-only clone that belongs to one host.
 #
 # A snapshot that petal refuses to delete, because it is locked, stays in petal but is "abandoned": the storage no longer
 # has it. Since it keeps its name, the next snapshot of that name is refused (see free_name), or called NAME:pve2 in petal.
@@ -139,12 +139,29 @@ sub measure {
     return { name => $volume, size => $size, used => $size };
 }
 
-# loss returns a warning if a volume has lost data, and otherwise nothing. It returns within 2 s, and never dies, because
-# a guest must start without the API.
-sub loss {
-    my ($self, $volume) = @_;
-    my $found = eval { $self->volume($volume, limit => 1.9, once => 1) };
-    return $found && $found->{loss} ? "volume $volume: $found->{loss}" : ();
+# prepare(VOLUME, OWN) precedes an activation, and returns warnings. OWN means that the volume's guest belongs on this host. It never
+# dies, and returns within 2 s if the API is silent, because a guest must start without the API.
+sub prepare {
+    my ($self, $volume, $own) = @_;
+    my $disk = eval { $self->petal([qw(disk show), $self->disk($volume)], limit => 1.9, once => 1) } // return;
+    my ($found, @warnings) = $self->describe($disk);
+    push @warnings, "volume $volume: $found->{loss}" if $found && $found->{loss};
+    push @warnings, "volume $volume is used without CHAP: $@" if $own && !$disk->{chap} && !eval { $self->add_chap($volume, $disk); 1 };
+    return @warnings;
+}
+
+# add_chap protects a volume that has no CHAP account, unless it is attached. A host that is logged in could not reconnect afterwards.
+sub add_chap {
+    my ($self, $volume, $disk) = @_;
+    return if !$disk->{exports}->@* || -e $self->device($volume) || $self->sessions_of($disk, limit => 5);
+    $self->admit_host;
+    $self->petal([qw(host set), $self->group, '--add-disk', $self->disk($volume)], limit => 10);
+}
+
+sub sessions_of {
+    my ($self, $disk, %options) = @_;
+    my %targets = map { $_->{target} => 1 } $disk->{exports}->@*;
+    return grep { $targets{ $_->{target} } } $self->petal([qw(session list --all)], %options)->@*;
 }
 
 sub find_disk {
@@ -172,9 +189,11 @@ sub check_quorum {
     $self->petal([qw(class list)], fresh => 1);
 }
 
+# admit_host adds this machine to the storage's group, and makes the group a host, so that its new disks get CHAP.
 sub admit_host {
     my ($self) = @_;
     $self->petal([qw(target group add), $self->group, initiator()]);
+    $self->petal([qw(host add --system proxmox), $self->group], accept => ['exists']);
 }
 
 # make runs a command that creates something, which `petal @$show` then describes. The command gets a label that is
@@ -276,7 +295,7 @@ sub activate {
     my @attach = ('attach', $disk, qw(--no-grant --shared --timeout), "${ATTACH_TIMEOUT}s", defined($snapshot) ? '--read-only' : '--grow');
     return if $self->petal(\@attach, limit => $ATTACH_TIMEOUT + 10, accept => ['forbidden']);
 
-    # The host is new, or the disk has returned from the trash without its target.
+    # The host is new, or the disk was restored without a target.
     $self->admit_host;
     $self->petal([qw(target share), $disk, '--to', $self->group]) if !$self->petal([qw(disk show), $disk])->{exports}->@*;
     $self->petal(\@attach, limit => $ATTACH_TIMEOUT + 10);
@@ -427,10 +446,9 @@ sub check_rollback {
     die "snapshot $snapshot->{full_name} was left out when its disk was converted to $disk->{scheme}; clone the snapshot instead\n"
         if $snapshot->{scheme} ne $disk->{scheme};
 
-    my %targets = map { $_->{target} => 1 } $disk->{exports}->@*;
     my $end = Petal::Command::now() + $Petal::Command::PATIENCE;
     while (1) {
-        my @sessions = grep { $targets{ $_->{target} } && lc($_->{initiator}) ne lc(initiator()) } $self->petal([qw(session list --all)])->@*;
+        my @sessions = grep { lc($_->{initiator}) ne lc(initiator()) } $self->sessions_of($disk);
         return if !@sessions;
         my $hosts = join(', ', uniq(map { "$_->{initiator} at " . $_->{remote} =~ s/:\d+\z//r } @sessions));
         die "volume $volume is attached to $hosts; if no guest uses it, run `petal detach $disk->{name}` there\n" if Petal::Command::now() >= $end;

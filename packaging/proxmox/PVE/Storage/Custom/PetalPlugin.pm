@@ -167,15 +167,19 @@ sub cluster_lock_storage {
     return $class->SUPER::cluster_lock_storage($storeid, $shared, $seconds // 120, @call);
 }
 
+# belongs_here reports whether the guest of a volume is on this host. That is not yet so when a migration activates the volume.
+sub belongs_here {
+    my ($class, $volname) = @_;
+    my $vmid = ($class->parse_volname($volname))[2];
+    return scalar(grep { -e s/ID(?=\.\w+\z)/$vmid/r } @GUEST_FILES);
+}
+
 # Each host calls this every 10 s. It is the only call that a host gets after a stopped guest has migrated away.
 sub status {
     my ($class, $storeid, $scfg) = @_;
     my $storage = storage($storeid, $scfg);
     my ($total, $available) = $storage->space;
-    $storage->detach_leftovers(sub {
-        my $vmid = ($class->parse_volname($_[0]))[2];
-        return scalar(grep { -e s/ID(?=\.\w+\z)/$vmid/r } @GUEST_FILES);
-    });
+    $storage->detach_leftovers(sub { belongs_here($class, $_[0]) });
     return ($total, $available, max(0, $total - $available), 1);
 }
 
@@ -289,9 +293,9 @@ sub rename_volume {
 sub activate_volume {
     my ($class, $storeid, $scfg, $volname, $snapname) = @_;
     my $storage = storage($storeid, $scfg);
+    my @warnings = $snapname ? () : $storage->prepare(volume_name($volname), belongs_here($class, $volname));
     $storage->activate(volume_name($volname), snapshot_name($snapname));
-    return 1 if $snapname || $volname =~ /-cloudinit\z/; # the latter is rewritten at each start
-    log_warn($_) for $storage->loss(volume_name($volname));
+    log_warn($_) for $volname =~ /-cloudinit\z/ ? () : @warnings; # such a volume is rewritten at each start
     return 1;
 }
 
