@@ -23,9 +23,11 @@ import (
 var brickAddCommand = spec{
 	name: "add", usage: "add a drive, or a directory on one, to the local node", args: "[PATH]",
 	description: `With --drive, the command creates a file system on an empty drive, adds it to /etc/fstab
-and mounts it, as "petal setup" does. Otherwise PATH is an empty directory on a drive that
-you have mounted, and is created if it does not exist. PATH may also be a drive that was
-removed, whether or not petal.toml still lists it.
+and mounts it, as "petal setup" does. A drive that may hold data also needs --erase.
+
+Otherwise PATH is an empty directory on a drive that you have mounted, and is created if it
+does not exist. PATH may also be a drive that was removed, whether or not petal.toml still
+lists it.
 
 The drive is encrypted if the node has a key. --encrypt gives the node a key if it has
 none; "petal setup --help" lists the sources.
@@ -45,7 +47,7 @@ the command also allows the service to write there.`,
 func newBrickFlags(more ...cli.Flag) []cli.Flag {
 	return nodeFlags(append(more,
 		&cli.StringFlag{Name: "drive", Usage: "the empty `DRIVE`: a path such as /dev/sdb, or a serial number"},
-		encryptFlag, dryRunFlag,
+		eraseFlag(), encryptFlag, dryRunFlag,
 		&cli.StringFlag{Name: "journal", Usage: "`SIZE` of the drive's journal", DefaultText: "1GiB"},
 		&cli.StringFlag{Name: "journal-path", Usage: "keep the journal in `DIR`, an existing directory on a faster drive"},
 		&cli.StringFlag{Name: "capacity", Usage: "use at most `SIZE` of the drive, including the journal", DefaultText: "the whole file system"},
@@ -101,6 +103,9 @@ func beginNewBrick(c *call, dir string) (x *newBrick, err error) {
 	if c.String("drive") == "" {
 		if x.source != "" {
 			return nil, c.misuse("--encrypt needs --drive, because it cannot encrypt a directory", "name an empty drive with --drive")
+		}
+		if c.IsSet("erase") {
+			return nil, c.misuse("--erase needs --drive, because it cannot erase a directory", "name the same drive with --drive and with --erase")
 		}
 		if x.Path, err = filepath.Abs(dir); err != nil {
 			return nil, err
@@ -257,7 +262,8 @@ func (x *newBrick) mount(drive string) error {
 	if node.User, err = offline.NodeUser(x.conf); err != nil {
 		return err
 	}
-	x.Path, err = x.machine.MountDrive(x.c.ctx(), setup.RealPath(drive), x.source, node, x.machine.progress)
+	chosen := setup.NewDrive{Name: setup.RealPath(drive), Erase: x.c.drives("erase"), Source: x.source}
+	x.Path, err = x.machine.MountDrive(x.c.ctx(), chosen, node, x.machine.progress)
 	return err
 }
 

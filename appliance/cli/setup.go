@@ -30,8 +30,8 @@ interrupted, run it again: it skips the steps that are done.
 If the machine already runs a node that has data, the data stays where it is, and setup
 adds the drives that you name. If the node is empty, setup discards it and starts afresh.
 
-File systems are created only on empty drives. Any other drive is refused, unless you
-name it by its serial number. In that case everything on it is erased.
+Setup proposes only blank drives. It erases a drive that may hold data only if you agree
+to that for this very drive, when it asks or with --erase. --yes is not enough.
 
 --replace puts this machine in the place of a dead node. The machine gets that node's name
 unless you give --name. Setup finds the drives that it has formatted before, and mounts them
@@ -58,6 +58,7 @@ node out of a cluster permanently, first use "petal node drain" and "petal node 
 		replaceFlag, replaceLossFlag,
 		&cli.BoolFlag{Name: "single", Usage: "set up a standalone node; it can become a cluster later"},
 		&cli.StringSliceFlag{Name: "drive", Usage: "store data on the drive with this `PATH` or serial number (may be repeated)"},
+		eraseFlag(),
 		&cli.StringFlag{Name: "dir", Usage: "store data in `DIR`, on an existing file system"},
 		&cli.StringFlag{Name: "class", Usage: "`CLASS` of the drives, such as ssd or hdd", DefaultText: "by the kind of each drive"},
 		encryptFlag, recoveryKeyFlag,
@@ -121,15 +122,8 @@ func (c *call) setupOptions(ctx context.Context) (o *setup.Options, err error) {
 	if h := c.String("portal"); h != "" {
 		o.Hosts = []string{api.WithPort(h, setup.ISCSIPort)}
 	}
-	for _, d := range c.StringSlice("drive") {
-		names := []string{d} // a serial number may contain spaces
-		if strings.HasPrefix(d, "/dev/") {
-			names = config.Words(d)
-		}
-		for _, name := range names {
-			o.Disks = append(o.Disks, setup.RealPath(name))
-		}
-	}
+	o.Disks = c.drives("drive")
+	o.Erase = c.drives("erase")
 	if dir := c.String("dir"); dir != "" {
 		if o.Dir, err = filepath.Abs(dir); err != nil {
 			return nil, err
@@ -157,6 +151,24 @@ func (c *call) setupOptions(ctx context.Context) (o *setup.Options, err error) {
 		return nil, err
 	}
 	return o, o.Check()
+}
+
+func eraseFlag() cli.Flag {
+	return &cli.StringSliceFlag{Name: "erase", Usage: "destroy whatever is on `DRIVE`, which --drive must name too"}
+}
+
+// drives returns the paths or serial numbers that a flag lists.
+func (c *call) drives(flag string) (all []string) {
+	for _, value := range c.StringSlice(flag) {
+		names := []string{value} // a serial number may contain spaces
+		if strings.HasPrefix(value, "/dev/") {
+			names = config.Words(value)
+		}
+		for _, name := range names {
+			all = append(all, setup.RealPath(name))
+		}
+	}
+	return all
 }
 
 // setupToken reads the join token from the file that --token names.

@@ -249,7 +249,7 @@ await 'petal node remove petal-1 $admin'`)
 old=$(cat /run/credstore/petal.node-key)
 petal setup --undo --destroy-data petal-1
 await 'petal cluster token $admin >/run/token'
-petal setup --yes --name petal-1 --listen 127.0.0.1 --portal 127.0.0.1 --token /run/token --drive /dev/ubdb --encrypt command=/root/program
+petal setup --yes --name petal-1 --listen 127.0.0.1 --portal 127.0.0.1 --token /run/token --drive /dev/ubdb --erase /dev/ubdb --encrypt command=/root/program
 [ $old != $(cat /run/credstore/petal.node-key) ]
 await '[ $(encrypted) = 1 ]'
 intact`)

@@ -112,13 +112,13 @@ systemctl is-enabled petal
 petal disk create data --size 64MiB
 load --time 1s`},
 		{"a drive is added and replaced under the running service", `node=$(main)
-wipefs --all /dev/ubdc
-fails petal drive add --drive /dev/ubda
-petal drive replace /var/lib/petal/disk1 --drive /dev/ubdc
+fails petal drive add --drive /dev/ubda --erase /dev/ubda
+petal drive replace /var/lib/petal/disk1 --drive /dev/ubdc --erase /dev/ubdc
 fails findmnt /dev/ubdb
 fails grep disk1 /etc/fstab /etc/petal/petal.toml
 wipefs --all /dev/ubdb
-petal drive add --drive /dev/ubdb
+fails petal drive add --drive /dev/ubdb # its data is still there
+petal drive add --drive /dev/ubdb --erase /dev/ubdb
 petal drive replace /var/lib/petal/disk2 --drive /dev/ubdb
 [ $node = $(main) ]
 systemctl restart petal

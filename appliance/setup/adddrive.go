@@ -19,25 +19,27 @@ type RunningNode struct {
 	Bricks []string // paths that the node uses or is still closing; a new drive is never mounted at one of them
 }
 
-// MountDrive creates a file system on an empty drive, adds it to fstab and mounts it, as Setup does. It returns
-// the mount point once the node sees it. It never erases anything, and continues where an earlier call was
-// interrupted. The drive is encrypted if the node has a key, or if a source for a new key is given. MountDrive needs root.
-func (m *Machine) MountDrive(ctx context.Context, name string, source KeySource, node RunningNode, progress func(string)) (string, error) {
+// NewDrive describes a drive to add to a running node.
+type NewDrive struct {
+	Name   string    // path or serial number
+	Erase  []string  // see Options.Erase
+	Source KeySource // of a new key for the node, if any
+}
+
+// MountDrive creates a file system on a drive, adds it to fstab and mounts it, as Setup does. It returns
+// the mount point once the node sees it. It continues where an earlier call was interrupted.
+// The drive is encrypted if the node has a key or gets one. MountDrive needs root.
+func (m *Machine) MountDrive(ctx context.Context, drive NewDrive, node RunningNode, progress func(string)) (string, error) {
 	unlock, err := m.lockMachine()
 	if err != nil {
 		return "", err
 	}
 	defer unlock()
-	d, err := m.oneDevice(ctx, name)
+	d, err := m.oneDevice(ctx, drive.Name)
 	if err != nil {
 		return "", err
 	}
-	switch {
-	case d.brick() != nil || d.unfinished() != nil || d.user() != "": // planDrives handles these cases
-	case !d.empty():
-		return "", config.WithHint(fmt.Errorf("%s is not empty: %s", d, d.contents()),
-			"choose another drive; if the contents of this one are not needed, erase it with `wipefs --all "+d.Path+"`")
-	case d.bytes() < config.MinJournal:
+	if d.bytes() < config.MinJournal {
 		return "", config.WithHint(fmt.Errorf("%s is too small for a brick", d), "choose another drive")
 	}
 	table, err := m.readFile(fstab)
@@ -50,12 +52,12 @@ func (m *Machine) MountDrive(ctx context.Context, name string, source KeySource,
 	for _, path := range node.Bricks {
 		f.bricks = append(f.bricks, config.Brick{Path: path})
 	}
-	e := Encryption{Source: source}
+	e := Encryption{Source: drive.Source}
 	if err := m.keysOf().inspectKey(ctx, f, e); err != nil {
 		return "", err
 	}
 	if f.key != nil {
-		if source != "" && source != f.key.Source {
+		if e.Source != "" && e.Source != f.key.Source {
 			return "", config.WithHint(fmt.Errorf("this node gets its key from %s, and all its drives use that key", f.key.Source),
 				"leave --encrypt out; `petal setup --encrypt SOURCE` changes the source for the whole node")
 		}
@@ -64,11 +66,11 @@ func (m *Machine) MountDrive(ctx context.Context, name string, source KeySource,
 	if !f.encrypts && d.unfinished() != nil {
 		return "", config.WithHint(fmt.Errorf("%s is not empty: %s", d, d.contents()), "add --encrypt, or run `petal drive erase "+d.Path+"`")
 	}
-	steps, places, err := planDrives(f, []string{name})
+	steps, places, err := planDrives(f, []string{drive.Name}, drive.Erase)
 	if err != nil {
 		return "", err
 	}
-	if err := m.runSteps(ctx, append(planKey(f, e, []string{name}), steps...), progress); err != nil {
+	if err := m.runSteps(ctx, append(planKey(f, e, []string{drive.Name}), steps...), progress); err != nil {
 		return "", addHint(err, "run the same command again as root; it continues from this step")
 	}
 	if m.DryRun {

@@ -36,6 +36,7 @@ type signature struct {
 	UUID  string `json:"uuid"`
 }
 
+// empty reports whether the device is blank and unused.
 func (d *device) empty() bool { return len(d.signatures) == 0 && d.user() == "" }
 
 // brick returns the file system or the encrypted volume that setup has created on the device, or nil.
@@ -47,6 +48,11 @@ func (d *device) brick() *signature {
 		return &d.signatures[0]
 	}
 	return nil
+}
+
+// needsErasing reports whether the device may hold data that petal has not written, and can be used once that is erased.
+func (d *device) needsErasing() bool {
+	return len(d.signatures) > 0 && d.user() == "" && d.brick() == nil && d.unfinished() == nil
 }
 
 // user describes what is using the device, or returns "". A device that has only unused partitions is not in
@@ -102,16 +108,21 @@ func emptyDrives(all []device) (paths []string) {
 }
 
 // planDrives returns the steps that create and mount a file system on each drive, and the mount points. It
-// refuses a drive that is in use. It also refuses a drive that is not empty, unless the user has named the
-// drive by its serial number, which counts as permission to erase it.
-func planDrives(f *facts, names []string) (steps []step, places []string, err error) {
+// refuses a drive that is in use. It also refuses a drive that is not empty, unless the argument erase names it too.
+func planDrives(f *facts, names, erase []string) (steps []step, places []string, err error) {
+	for _, name := range erase {
+		if d, err := findDevice(f.devices, name); err != nil || !d.among(names) {
+			return nil, nil, config.Usage(fmt.Sprintf("--erase %s: this is not a drive that was chosen for the data", name),
+				"name the same drive with --drive and with --erase")
+		}
+	}
 	table := f.fstab
 	for _, name := range names {
 		d, err := findDevice(f.devices, name)
 		if err != nil {
 			return nil, nil, err
 		}
-		fs, prepare, err := planFileSystem(f, d, name, table)
+		fs, prepare, err := planFileSystem(f, d, table, d.among(erase))
 		if err != nil {
 			return nil, nil, err
 		}
@@ -153,8 +164,7 @@ func mountSteps(place string) []step {
 }
 
 // planFileSystem returns the steps after which the drive can be mounted, and the signature that the drive then has.
-// The user has named the drive by the given name.
-func planFileSystem(f *facts, d *device, name, table string) (fs *signature, steps []step, err error) {
+func planFileSystem(f *facts, d *device, table string, mayErase bool) (fs *signature, steps []step, err error) {
 	switch fs = d.brick(); {
 	case fs == nil:
 	case fs.encrypted() && !f.encrypts:
@@ -175,12 +185,9 @@ func planFileSystem(f *facts, d *device, name, table string) (fs *signature, ste
 		if use := d.user(); use != "" {
 			return nil, nil, config.WithHint(fmt.Errorf("%s is in use: %s", d, use), "choose another drive")
 		}
-		if !d.empty() && name != d.Serial {
-			hint := "if its contents are not needed, erase it with wipefs"
-			if d.Serial != "" {
-				hint = fmt.Sprintf("to erase it, name the drive by its serial number: --drive %s", d.Serial)
-			}
-			return nil, nil, config.WithHint(fmt.Errorf("%s is not empty: %s", d, d.contents()), hint)
+		if !d.empty() && !mayErase {
+			return nil, nil, config.WithHint(fmt.Errorf("%s is not empty: %s", d, d.contents()),
+				"choose another drive; to destroy the contents of this one, add --erase "+d.Path)
 		}
 		if !d.empty() { // mkfs.xfs refuses a drive that is not empty
 			steps = append(steps, step{description: fmt.Sprintf("ERASE %s, which contains %s", d, d.contents()),
@@ -207,13 +214,20 @@ func mkfs(fs *signature, path string) []string {
 	return []string{"mkfs.ext4", "-q", "-m", "0", "-L", fs.Label, "-U", fs.UUID, path}
 }
 
+// isCalled reports whether name is the device's path or serial number.
+func (d *device) isCalled(name string) bool {
+	return name != "" && (name == d.Path || name == d.Kernel || name == d.Serial && d.Type == "disk")
+}
+
+func (d *device) among(names []string) bool { return slices.ContainsFunc(names, d.isCalled) }
+
 // findDevice returns the device with the given path or serial number.
 func findDevice(all []device, name string) (found *device, err error) {
 	var walk func(list []device)
 	walk = func(list []device) {
 		for i := range list {
 			d := &list[i]
-			if d.Path == name || d.Kernel == name || d.Serial == name && d.Type == "disk" {
+			if d.isCalled(name) {
 				if found != nil && found.Path != d.Path {
 					err = config.WithHint(fmt.Errorf("%s and %s are both %s", found.Path, d.Path, name),
 						"they are two paths to one drive; name the dm-multipath device")

@@ -47,6 +47,7 @@ func newLUKSRig(t *testing.T) *luksRig {
 		r.write(name, "")
 	}
 	r.write("/media/key", strings.Repeat("k", minKeyMaterial))
+	blankDrive(t, r.m.root+"/dev/sdb", 8<<30)
 	return r
 }
 
@@ -69,7 +70,7 @@ func (r *luksRig) shownKeys() []string {
 }
 
 func (r *luksRig) add(source KeySource) error {
-	_, err := r.m.MountDrive(r.t.Context(), "/dev/sdb", source, RunningNode{User: "petal"}, r.say)
+	_, err := r.m.MountDrive(r.t.Context(), NewDrive{Name: "/dev/sdb", Source: source}, RunningNode{User: "petal"}, r.say)
 	return err
 }
 

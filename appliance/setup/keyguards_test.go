@@ -115,7 +115,7 @@ func TestReusedUnfinishedDrive(t *testing.T) {
 	f.encrypts = true
 	d, _ := findDevice(f.devices, "/dev/sdb")
 	d.signatures = []signature{{Type: luksType, Label: unfinishedLabel}, {Type: "linux_raid_member"}}
-	if steps, _, err := planDrives(f, []string{d.Path}); err == nil {
+	if steps, _, err := planDrives(f, []string{d.Path}, nil); err == nil {
 		t.Errorf("adding it: %q", descriptions(steps))
 	}
 	if steps, err := planErase(f, d, nil); err == nil {

@@ -180,24 +180,6 @@ func (m *Machine) oneDevice(ctx context.Context, name string) (*device, error) {
 	return &only[0], nil
 }
 
-// readSignatures fills in the signatures of devices. An unreadable device is treated as not empty.
-func (m *Machine) readSignatures(ctx context.Context, all []device) {
-	for i := range all {
-		d := &all[i]
-		if d.bytes() == 0 || d.Type == "rom" {
-			continue
-		}
-		text, err := m.run(ctx, "", "wipefs", "--no-act", "--json", d.Path)
-		if err == nil {
-			d.signatures, err = parseSignatures(text)
-		}
-		if err != nil {
-			d.signatures = []signature{{Type: "something unreadable"}}
-		}
-		m.readSignatures(ctx, d.Children)
-	}
-}
-
 // apply runs the steps, and calls progress before each one. If a step fails after the node was stopped, apply
 // starts the node again.
 func (m *Machine) apply(ctx context.Context, steps []step, progress func(string)) error {

@@ -21,6 +21,7 @@ type Options struct {
 	Nodes string   // ADDRESS:PORT for other nodes; a single node has none
 	Admin string   // ADDRESS:PORT of the dashboard and the API
 	Disks []string // paths or serial numbers of drives for the data
+	Erase []string // those of the drives whose contents the user has agreed to destroy
 	Dir   string   // directory for the data, instead of drives
 	Class string   // of the new bricks; if empty, setup proposes one for each
 	Encryption
@@ -61,6 +62,9 @@ func (o *Options) ask(f *facts, ask Asker, place bool) (err error) {
 		if err := o.askPlace(f, ask); err != nil {
 			return err
 		}
+	}
+	if err := o.askErase(f, ask); err != nil {
+		return err
 	}
 	address := f.defaultAddress()
 	if len(o.Hosts) == 0 {
@@ -145,6 +149,22 @@ func (o *Options) askPlace(f *facts, ask Asker) error {
 		}
 	}
 	return o.Check()
+}
+
+// askErase asks, for each chosen drive that may hold data, whether to destroy that data. Planning refuses the drive otherwise.
+func (o *Options) askErase(f *facts, ask Asker) error {
+	for _, name := range o.Disks {
+		d, err := findDevice(f.devices, name)
+		if err != nil || !d.needsErasing() || d.among(o.Erase) {
+			continue
+		}
+		answer, err := ask(fmt.Sprintf("%s contains %s.\nType erase to destroy everything on it", d, d.contents()), "")
+		if err != nil || answer != "erase" {
+			return err
+		}
+		o.Erase = append(o.Erase, name)
+	}
+	return nil
 }
 
 // describeBricks lists the directories of bricks, and marks those on the system drive.

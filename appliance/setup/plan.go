@@ -96,7 +96,7 @@ func planSetup(f *facts, o *Options) (steps []step, err error) {
 		add("remove the empty node that the service has created in "+DefaultBrick, discardUnused...)
 		bricks = nil
 	}
-	disks, places, err := planDrives(f, o.Disks)
+	disks, places, err := planDrives(f, o.Disks, o.Erase)
 	if err != nil {
 		return nil, err
 	}

@@ -14,6 +14,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/config"
 	"petal/cluster/phrase"
+	"petal/tools/testenv"
 )
 
 // aMachine returns the facts of a machine with systemd, the package and five drives.
@@ -92,11 +93,15 @@ func TestPlanSetup(t *testing.T) {
 		{name: "two disks", wish: Options{Role: RoleSingle, Disks: []string{"/dev/sdb", "/dev/sdd"}},
 			has: []string{"mount /var/lib/petal/disk1", "mount /var/lib/petal/disk2"}},
 		{name: "a disk with data", wish: Options{Disks: []string{"/dev/sdc"}}, err: `not empty: xfs "photos"`},
-		{name: "a disk with data by its serial number", wish: Options{Role: RoleSingle, Disks: []string{"FULL"}},
+		{name: "a disk with data by its serial number", wish: Options{Disks: []string{"FULL"}}, err: `not empty: xfs "photos"`},
+		{name: "consent for another disk", wish: Options{Disks: []string{"EMPTY", "FULL"}, Erase: []string{"EMPTY"}}, err: "not empty"},
+		{name: "consent for a disk that is not chosen", wish: Options{Disks: []string{"EMPTY"}, Erase: []string{"FULL"}}, err: "--erase FULL"},
+		{name: "consent for a disk in use", wish: Options{Disks: []string{"RAID"}, Erase: []string{"RAID"}}, err: "in use"},
+		{name: "a disk with data, and consent", wish: Options{Role: RoleSingle, Disks: []string{"FULL"}, Erase: []string{"/dev/sdc"}},
 			has: []string{"wipefs --all /dev/sdc", "mkfs.ext4"}},
 		{name: "the system's disk", wish: Options{Disks: []string{"/dev/sda"}}, err: "in use: /dev/sda1 is mounted at /"},
 		{name: "the system's partition", wish: Options{Disks: []string{"/dev/sda1"}}, err: "in use: mounted at /"},
-		{name: "a disk of a RAID, even by its serial number", wish: Options{Disks: []string{"RAID"}}, err: "in use: part of /dev/md0"},
+		{name: "a disk of a RAID", wish: Options{Disks: []string{"RAID"}}, err: "in use: part of /dev/md0"},
 		{name: "no such disk", wish: Options{Disks: []string{"/dev/sdz"}}, err: "there is no drive /dev/sdz"},
 		{name: "an existing brick", wish: Options{Role: RoleSingle, Disks: []string{"OURS"}}, has: []string{"mount /var/lib/petal/disk1"}, hasNot: "mkfs"},
 		{name: "join", wish: Options{Role: RoleJoin, Token: "T", Nodes: "192.0.2.11:3259", Dir: "/srv/petal"},
@@ -179,8 +184,8 @@ func TestSetupAsks(t *testing.T) {
 		{"||||", Options{Role: RoleNew, Disks: []string{"/dev/sdb"}, Hosts: []string{"192.0.2.11:3260"}, Nodes: "192.0.2.11:3259", Admin: "192.0.2.11:3261"}},
 		{"join|TOKEN|/srv/petal|0.0.0.0|2001:db8::1|none",
 			Options{Role: RoleJoin, Token: "TOKEN", Dir: "/srv/petal", Hosts: []string{"0.0.0.0:3260"}, Nodes: "[2001:db8::1]:3259"}},
-		{"what|s|FULL EMPTY||192.0.2.99:443",
-			Options{Role: RoleSingle, Disks: []string{"FULL", "EMPTY"}, Hosts: []string{"192.0.2.11:3260"}, Admin: "192.0.2.99:443"}},
+		{"what|s|FULL EMPTY|erase||192.0.2.99:443",
+			Options{Role: RoleSingle, Disks: []string{"FULL", "EMPTY"}, Erase: []string{"FULL"}, Hosts: []string{"192.0.2.11:3260"}, Admin: "192.0.2.99:443"}},
 	} {
 		answers, o := strings.Split(c.answers, "|"), Options{}
 		err := o.interview(aMachine(), func(_, fallback string) (string, error) {
@@ -196,6 +201,24 @@ func TestSetupAsks(t *testing.T) {
 		"--portal": {Dir: "/srv", Role: RoleSingle}, "--listen is": {Dir: "/srv", Role: RoleJoin, Hosts: []string{"x"}}} {
 		if err := o.assume(aMachine(), false); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("without a terminal %+v: %v, want %s", o, err, want)
+		}
+	}
+}
+
+// TestErasingIsNoDefault checks that neither an empty answer, nor yes, nor --yes lets setup erase a drive.
+func TestErasingIsNoDefault(t *testing.T) {
+	testenv.PastLoss(t)
+	answering := func(answer string) Dialog {
+		return Dialog{Ask: func(_, fallback string) (string, error) { return cmp.Or(fallback, answer), nil }}
+	}
+	for what, dialog := range map[string]Dialog{"Enter": answering(""), "yes": answering("yes"), "--yes": {Defaults: true}} {
+		f, o := aMachine(), &Options{Disks: []string{"FULL"}}
+		err := o.complete(f, dialog)
+		if err == nil {
+			_, err = planSetup(f, o)
+		}
+		if !strings.Contains(phrase.HintOf(err), "--erase /dev/sdc") {
+			t.Errorf("%s: %v", what, err)
 		}
 	}
 }
@@ -244,7 +267,8 @@ func imageMachine(t *testing.T) (m *Machine, ran *[]string) {
 			t.Fatal(err)
 		}
 	}
-	if err := os.Truncate(image, 64<<20); err != nil {
+	// The programs find the image at its path, and the Machine looks for that path below its root.
+	if err := errors.Join(os.Truncate(image, 64<<20), os.MkdirAll(root+root, 0o755), os.Symlink(image, root+image)); err != nil {
 		t.Fatal(err)
 	}
 	mounted, ran := "", new([]string)
