@@ -152,7 +152,8 @@ appliance                 > cluster, cluster/meta, target, appliance/admin, appl
                           > appliance/export, appliance/keypair, appliance/logging, appliance/offline, appliance/telemetry, appliance/transfer
                           > appliance/web, cluster/loop, cluster/atomicfile, appliance/bounded
 appliance/setup           > appliance/drive, appliance/api, appliance/config, appliance/offline, cluster/credential, appliance/bounded, cluster/atomicfile
-appliance/demo            > appliance/api, appliance/config, target/initiator
+                          > cluster/mounts
+appliance/demo            > appliance/api, appliance/config, target/initiator, cluster/mounts
 appliance/attach/host     > target/scsi, cluster/atomicfile, journal/vfs
 appliance/attach          > appliance/attach/host, appliance/api, appliance/config, cluster/atomicfile
 appliance/cli             > appliance/doctor, appliance/setup, appliance/demo, cluster/meta, target/initiator, target/initiator/load, target/iscsi

@@ -176,7 +176,7 @@ func (a *appliance) applyBricks(next []config.Brick) {
 	})
 	var list []cluster.BrickOptions
 	for _, b := range next {
-		list = append(list, offline.BrickOptions(b, a.log))
+		list = append(list, offline.BrickOptions(b))
 	}
 	if related {
 		a.node.AddBricks(list)

@@ -39,3 +39,31 @@ func TestBareMountPoints(t *testing.T) {
 		t.Errorf("a directory that `petal drive add --force` has prepared: %v", err)
 	}
 }
+
+// TestNoNewBrickInMemory checks that a node creates no brick on tmpfs, and still opens one that it has there.
+func TestNoNewBrickInMemory(t *testing.T) {
+	testenv.PastLoss(t)
+	drive, dir := testenv.InMemory(t), t.TempDir()
+	start := func() error {
+		bricks := []BrickOptions{{Path: filepath.Join(drive, "brick"), Journal: 16 << 20, Segment: 1 << 20}}
+		n, err := Open(Options{Dir: dir, Name: "n1", Log: slog.New(slog.DiscardHandler), CacheBytes: 1 << 20, Bricks: bricks})
+		if err != nil {
+			return err
+		}
+		defer n.Close(t.Context())
+		if len(n.storage.Load().bricks) != 1 {
+			return errors.New("the brick is not open")
+		}
+		return nil
+	}
+	err := start()
+	if left, _ := os.ReadDir(drive); !errors.As(err, new(*mounts.MemoryError)) || len(left) > 0 {
+		t.Fatalf("the start reports %v, and has created %v", err, left)
+	}
+	for _, allowed := range []string{"1", "0"} {
+		t.Setenv(mounts.ThrowawayVariable, allowed)
+		if err := start(); err != nil {
+			t.Fatalf("with %s=%s: %v", mounts.ThrowawayVariable, allowed, err)
+		}
+	}
+}

@@ -91,11 +91,15 @@ func lazyEnv(opt *Options) (env Env, id *identity, err error) {
 
 // openBrickDir opens the directory of a brick, and creates it if it is missing. It refuses a bare mount point,
 // where a new brick would be stored on the system drive, and in clear if the brick's own drive is encrypted.
+// It also refuses a directory in memory, unless that holds a brick already.
 func openBrickDir(path string, log *slog.Logger) (vfs.FS, error) {
 	if dmcrypt.Locked(path) {
 		return nil, layout.ErrDriveLocked
 	}
 	if err := checkMounted(path, "super", brick.CreateMarker); err != nil {
+		return nil, err
+	}
+	if err := mounts.CheckDurable(path); err != nil && !hasAny(path, "super") {
 		return nil, err
 	}
 	if err := os.MkdirAll(path, 0o700); err != nil {
@@ -113,13 +117,20 @@ func openBrickDir(path string, log *slog.Logger) (vfs.FS, error) {
 
 // checkMounted refuses a directory whose drive is not mounted, unless it is in use already: it then has one of the files.
 func checkMounted(dir string, files ...string) error {
-	for _, name := range files {
-		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
-			return nil
-		}
+	if hasAny(dir, files...) {
+		return nil
 	}
 	dir, _ = filepath.Abs(dir)
 	return mounts.Check(dir)
+}
+
+func hasAny(dir string, files ...string) bool {
+	for _, name := range files {
+		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
+			return true
+		}
+	}
+	return false
 }
 
 // lazyBrickEnv returns the storage of a brick whose directory is opened at its first use.

@@ -19,6 +19,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/config"
+	"petal/cluster/mounts"
 	"petal/cluster/phrase"
 )
 
@@ -67,6 +68,9 @@ func (n *Node) write() error {
 	return os.WriteFile(n.file(), n.config(), 0o600)
 }
 
+// nodeEnvironment lets a node keep its data in memory, where many systems have their temporary directory.
+func nodeEnvironment() []string { return append(os.Environ(), mounts.ThrowawayVariable+"=1") }
+
 // runOffline runs a petal command on the node's directory while the node is stopped.
 func (n *Node) runOffline(ctx context.Context, args ...string) error {
 	if err := n.write(); err != nil {
@@ -74,6 +78,7 @@ func (n *Node) runOffline(ctx context.Context, args ...string) error {
 	}
 	cmd := exec.CommandContext(ctx, "/proc/self/exe", append(args, "--config", n.file())...)
 	cmd.Args[0] = os.Args[0]
+	cmd.Env = nodeEnvironment()
 	text, err := cmd.CombinedOutput()
 	if err != nil {
 		text, hint := lastError(text)
@@ -107,7 +112,7 @@ func (n *Node) launch(mode int, attr *syscall.SysProcAttr) error {
 	n.cmd = exec.Command("/proc/self/exe", "serve", "--config", n.file())
 	n.cmd.Args[0] = os.Args[0]
 	n.cmd.Stderr = log
-	n.cmd.Env = append(os.Environ(), "NOTIFY_SOCKET="+address)
+	n.cmd.Env = append(nodeEnvironment(), "NOTIFY_SOCKET="+address)
 	n.cmd.SysProcAttr = attr
 	started := make(chan error)
 	go n.run(started)

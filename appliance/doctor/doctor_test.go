@@ -25,6 +25,7 @@ import (
 	"petal/cluster/peer"
 	"petal/cluster/snapshot"
 	"petal/cluster/times"
+	_ "petal/tools/testenv" // the temporary directory may be in memory
 )
 
 // codesOf lists the codes of findings, except the one that depends on the clock of the machine that runs the test.

@@ -52,6 +52,9 @@ func checkJournalPath(conf *config.Config, dir string, all Journals) (problem, a
 	if bare, unmounted := errors.AsType[*mounts.Error](mounts.Check(dir)); unmounted {
 		return bare.Error(), fmt.Sprintf("run `mount %s`", bare.Point)
 	}
+	if err := mounts.CheckDurable(dir); err != nil {
+		return err.Error(), phrase.HintOf(err)
+	}
 	if info, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) || err == nil && !info.IsDir() {
 		return "there is no such directory", "mount the drive, create the directory, and give it to the user that runs the node"
 	}

@@ -52,6 +52,9 @@ func CheckMachine(conf *config.Config) (warnings config.Errors, err error) {
 		if !check(key, b.Path) {
 			continue
 		}
+		if err := mounts.CheckDurable(b.Path); err != nil { // the node refuses a new brick there, and starts with its others
+			warnings = append(warnings, conf.Source.Blame(key, b.Path, err.Error(), phrase.HintOf(err)))
+		}
 		if b.JournalPath != "" { // only a warning, because the node starts with its other bricks
 			if problem, advice := checkJournalPath(conf, b.JournalPath, configuredJournals(conf)); problem != "" {
 				warnings = append(warnings, conf.Source.Blame(fmt.Sprintf("brick[%d].journal_path", i), b.JournalPath, problem, advice))

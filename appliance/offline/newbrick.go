@@ -20,7 +20,7 @@ import (
 )
 
 // PrepareBrick prepares a directory as an additional brick of a node. If the caller is root, it creates the
-// directory for the node's user. It refuses a directory that contains other files. Unless force is true, it
+// directory for the node's user. It refuses a directory that contains other files, or is in memory. Unless force is true, it
 // also refuses a directory on the same file system as another brick, and a directory whose drive is not
 // mounted.
 func PrepareBrick(conf *config.Config, b config.Brick, force bool) error {
@@ -29,6 +29,9 @@ func PrepareBrick(conf *config.Config, b config.Brick, force bool) error {
 	}
 	if why, advice := checkDir(b.Path); why != "" {
 		return refuse(why, advice)
+	}
+	if err := mounts.CheckDurable(b.Path); err != nil {
+		return refuse(err.Error(), phrase.HintOf(err))
 	}
 	bare, unmounted := errors.AsType[*mounts.Error](mounts.Check(b.Path))
 	if unmounted && !force {

@@ -9,6 +9,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/config"
+	"petal/tools/testenv"
 )
 
 // TestRoomForJournals checks that journals on one file system must fit together, and that their present sizes count as room.
@@ -51,6 +52,22 @@ func TestPrepareBrick(t *testing.T) {
 		refused := new(api.Error)
 		if (err == nil) != (x.want == "") || err != nil && (!errors.As(err, &refused) || !strings.Contains(err.Error(), x.want)) {
 			t.Errorf("%s, forced %t: %v, want %q", x.path, x.force, err, x.want)
+		}
+	}
+}
+
+// TestNothingNewInMemory checks that neither a brick, even by force, nor a journal is added on tmpfs.
+func TestNothingNewInMemory(t *testing.T) {
+	testenv.PastLoss(t)
+	memory, conf := testenv.InMemory(t), config.Default(t.TempDir())
+	journaled := config.Brick{Path: t.TempDir(), Journal: 4096, JournalPath: memory}
+	for what, err := range map[string]error{
+		"a brick":                 PrepareBrick(conf, config.Brick{Path: memory}, true),
+		"a journal":               CheckJournalPath(conf, journaled, Journals{}),
+		"a journal in petal.toml": BrickOptions(journaled).CheckJournalPath(),
+	} {
+		if err == nil || !strings.Contains(err.Error(), "is in memory (tmpfs)") {
+			t.Errorf("%s: %v", what, err)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package offline
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -10,9 +11,6 @@ import (
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
-
-	"petal/appliance/bounded"
 	"petal/appliance/config"
 	"petal/appliance/export"
 	"petal/cluster"
@@ -29,22 +27,21 @@ func NodeOptions(conf *config.Config, log *slog.Logger) cluster.Options {
 		CertificateLife: k.CertificateLife, ResyncRate: k.ResyncRate, ColdAfter: k.ColdAfter, InitialTrash: k.InitialTrash}
 	opt.Credential, _ = nodeCredential() // ActAsOwner has reported any error
 	for _, b := range conf.Bricks {
-		o := BrickOptions(b, log)
+		o := BrickOptions(b)
 		o.AcceptLoss = slices.Contains(conf.AcceptLossOf, b.Path)
 		opt.Bricks = append(opt.Bricks, o)
 	}
 	return opt
 }
 
-// BrickOptions converts the configuration of a brick, and logs a warning if its file system is not durable.
-func BrickOptions(b config.Brick, log *slog.Logger) cluster.BrickOptions {
+// BrickOptions converts the configuration of a brick.
+func BrickOptions(b config.Brick) cluster.BrickOptions {
 	if b.JournalPath != "" {
 		b.JournalPath = filepath.Clean(b.JournalPath)
 	}
-	bounded.Wait(time.Second, func() { warnVolatile(b, log) }) // a drive that hangs must not block a start or a reload
 	o := cluster.BrickOptions{Path: b.Path, Journal: b.Journal, JournalPath: b.JournalPath, Capacity: b.Capacity, Class: b.Class}
 	if b.JournalPath != "" {
-		o.CheckJournalPath = func() error { return mounts.Check(b.JournalPath) }
+		o.CheckJournalPath = func() error { return cmp.Or(mounts.Check(b.JournalPath), mounts.CheckDurable(b.JournalPath)) }
 	}
 	return o
 }
@@ -74,26 +71,6 @@ func ExplainOpen(err error) error {
 			"as root, run `chown -R petal: DIR` (under systemd, see `petal node config check`, too)")
 	}
 	return err
-}
-
-// warnVolatile logs a warning if a brick or its journal is in memory.
-func warnVolatile(b config.Brick, log *slog.Logger) {
-	if inMemory(b.Path) {
-		log.Warn("the brick is in memory: a restart of the machine loses all its data", "brick", b.Path)
-	} else if b.JournalPath != "" && inMemory(b.JournalPath) {
-		log.Warn("the brick's journal is in memory: a restart of the machine loses the whole brick", "brick", b.Path, "path", b.JournalPath)
-	}
-}
-
-// inMemory reports whether a directory, which need not exist yet, is on a file system in memory.
-func inMemory(dir string) bool {
-	var st unix.Statfs_t
-	for at := dir; unix.Statfs(at, &st) != nil; at = filepath.Dir(at) {
-		if at == filepath.Dir(at) {
-			return false
-		}
-	}
-	return st.Type == unix.TMPFS_MAGIC || st.Type == unix.RAMFS_MAGIC
 }
 
 // Times returns the intervals of a configuration, with defaults filled in and the scale applied.

@@ -18,6 +18,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/config"
 	"petal/appliance/offline"
+	"petal/cluster/mounts"
 	"petal/cluster/phrase"
 )
 
@@ -121,6 +122,7 @@ func (m *Machine) inspect(ctx context.Context, o *Options) (*facts, error) {
 				f.entries = append(f.entries, n.Name())
 			}
 		}
+		f.inMemory = mounts.CheckDurable(m.root + o.Dir)
 		above := filepath.Dir(o.Dir)
 		for above != "/" && !m.exists(above) {
 			above = filepath.Dir(above)

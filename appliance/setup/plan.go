@@ -40,6 +40,7 @@ type facts struct {
 	onSystem     []string       // paths of the bricks in the root file system
 	inaccessible string         // an ancestor of the data directory that the user cannot enter
 	entries      []string       // names in the data directory
+	inMemory     error          // set if the data directory is in memory
 	uuid         func() string  // returns a new UUID
 	key          *wrappedKey    // nil if the node has no key yet
 	keyLoaded    bool           // the running service has received the key
@@ -109,6 +110,9 @@ func planSetup(f *facts, o *Options) (steps []step, err error) {
 		}
 		if err := checkServiceDir(o.Dir); err != nil && f.systemd && !f.hasBrick(o.Dir) {
 			return nil, err
+		}
+		if f.inMemory != nil && !f.hasBrick(o.Dir) {
+			return nil, f.inMemory
 		}
 		if f.inaccessible != "" {
 			return nil, config.WithHint(fmt.Errorf("the node runs as user %s, who may not enter %s", f.user, f.inaccessible),

@@ -122,6 +122,7 @@ func TestPlanSetup(t *testing.T) {
 		{name: "an unused node stays if its place is named", machine: started, wish: Options{Role: RoleSingle, Dir: DefaultBrick}, hasNot: "discard"},
 		{name: "a temporary directory", wish: Options{Role: RoleSingle, Dir: "/var/tmp/petal"}, err: "temporary directory"},
 		{name: "a temporary directory without systemd", machine: func(f *facts) { f.systemd = false }, wish: Options{Role: RoleSingle, Dir: "/tmp/petal"}},
+		{name: "a directory in memory", machine: func(f *facts) { f.inMemory = errors.New("in memory") }, wish: Options{Dir: "/run/petal"}, err: "in memory"},
 		{name: "a directory out of reach", machine: func(f *facts) { f.inaccessible = "/root" }, wish: Options{Dir: "/root/petal"}, err: "may not enter /root"},
 		{name: "a directory with files", machine: func(f *facts) { f.entries = []string{"letters"} },
 			wish: Options{Dir: "/srv"}, err: "/srv is not empty: letters"},

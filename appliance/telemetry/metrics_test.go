@@ -11,6 +11,7 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/metatest"
 	"petal/cluster/times"
+	_ "petal/tools/testenv" // the temporary directory may be in memory
 )
 
 // TestIdleSeriesExpire checks that former hosts leave neither series nor used labels, and that an idle session is counted again later.

@@ -1,4 +1,4 @@
-// Package mounts reads the mount table, and finds directories whose drive is not mounted. Data that is written to such a
+// Package mounts reads the mount table, and finds directories that are in memory, or whose drive is not mounted. Data that is written to a
 // bare mount point fills the wrong drive, and is hidden when the right one is mounted. The package reads only /etc and
 // /proc, so it needs no privileges, and does not wait for drives that are not concerned.
 package mounts
