@@ -139,7 +139,7 @@ appliance/telemetry       > cluster, cluster/job, cluster/meta, cluster/query, p
                           > appliance/export, appliance/health, appliance/apierr, appliance/audit, appliance/history, appliance/bounded
 appliance/transfer        > cluster, cluster/job, cluster/meta, cluster/volume, placement, appliance/api, appliance/apierr, appliance/health
                           > appliance/stream, appliance/backup, cluster/meta/metapb, cluster/query, cluster/waits/cause
-                          > appliance/rebuild, cluster/badsector
+                          > appliance/rebuild, cluster/badsector, cluster/mounts
 appliance/admin           > cluster, cluster/job, cluster/meta, cluster/meta/metapb, cluster/query, cluster/snapshot, cluster/times, placement, target
                           > appliance/people
                           > target/lun, appliance/api, appliance/api/server, appliance/apierr, appliance/config, appliance/export, appliance/health

@@ -3,6 +3,7 @@ package admin
 import (
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -111,5 +112,33 @@ func TestMoveWithoutLocks(t *testing.T) {
 	}
 	if _, err := a.ChangeBackupStore(ctx, "s", api.BackupStoreChange{URL: t.TempDir(), Force: true}); !strings.Contains(fmt.Sprint(err), "cannot lock") {
 		t.Errorf("the move gives %v", err)
+	}
+}
+
+// TestStoreBesideTheData checks that no store is added or moved where it would be lost with the node, and that an existing one stays.
+func TestStoreBesideTheData(t *testing.T) {
+	testenv.PastLoss(t)
+	ctx, a := t.Context(), backups{loneService(t)}
+	_, recipient, _ := backup.NewKey()
+	add := func(name, dir string) error {
+		_, err := a.AddBackupStore(ctx, api.NewBackupStore{Name: name, URL: dir, Recipients: []string{recipient}})
+		return err
+	}
+	if err := add("old", t.TempDir()); err != nil {
+		t.Fatal(err)
+	}
+	for _, dir := range []string{t.TempDir(), testenv.InMemory(t)} {
+		_, moved := a.ChangeBackupStore(ctx, "old", api.BackupStoreChange{URL: dir, Force: true})
+		for _, err := range []error{add("new", dir), moved} {
+			if !api.IsKind(err, api.Invalid) || !strings.Contains(err.Error(), "cannot hold backups") {
+				t.Errorf("%s: %v", dir, err)
+			}
+		}
+		if left, _ := os.ReadDir(dir); len(left) > 0 {
+			t.Errorf("the refused store holds %v", left)
+		}
+	}
+	if _, err := a.ChangeBackupStore(ctx, "old", api.BackupStoreChange{}); err != nil {
+		t.Errorf("the existing store: %v", err)
 	}
 }

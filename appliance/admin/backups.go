@@ -109,6 +109,11 @@ func changesOnlyOptions(c api.BackupStoreChange) bool {
 // checkStore checks that x works and, if it moves and force is false, that it has the backups of old. It fills in x.Locks.
 func (a backups) checkStore(ctx context.Context, old, x *plans.BackupStore, secrets transfer.StoreSecrets, moves, force bool) error {
 	s := a.node.State()
+	if old == nil || moves {
+		if err := transfer.CheckApart(ctx, x, a.ownPaths()...); err != nil {
+			return err
+		}
+	}
 	if moves {
 		err := s.CheckSupported(change.StoreOptions)
 		if err == nil && !force {
@@ -121,18 +126,22 @@ func (a backups) checkStore(ctx context.Context, old, x *plans.BackupStore, secr
 	if err := transfer.PrepareStore(ctx, a.node, x, secrets, old == nil || moves); err != nil {
 		return err
 	}
-	own := []string{a.conf.Node.Dir}
-	for _, b := range a.process.Config().Bricks {
-		own = append(own, b.Path)
-	}
-	if transfer.SharesFileSystem(ctx, x, own...) {
-		api.Warn(ctx, x.URL+" is on a file system that also holds this node's data, so one failure can destroy both; "+
-			"if a share belongs there, remove the store, move its files away, mount the share, and add the store again")
-	}
 	if !moves {
 		return nil
 	}
 	return checkMovedLocks(ctx, s, x)
+}
+
+// ownPaths returns the directories in which this node keeps its state and its data.
+func (a backups) ownPaths() []string {
+	paths := []string{a.conf.Node.Dir}
+	for _, b := range a.process.Config().Bricks {
+		paths = append(paths, b.Path)
+		if b.JournalPath != "" {
+			paths = append(paths, b.JournalPath)
+		}
+	}
+	return paths
 }
 
 // applyStoreChange changes the settings of a store. It does no I/O.

@@ -68,7 +68,8 @@ func (n *Node) write() error {
 	return os.WriteFile(n.file(), n.config(), 0o600)
 }
 
-// nodeEnvironment lets a node keep its data in memory, where many systems have their temporary directory.
+// nodeEnvironment lets a node keep its data in memory, where many systems have their temporary directory, and its backups
+// on the same file system.
 func nodeEnvironment() []string { return append(os.Environ(), mounts.ThrowawayVariable+"=1") }
 
 // runOffline runs a petal command on the node's directory while the node is stopped.

@@ -19,6 +19,7 @@ import (
 	"petal/appliance/backup"
 	"petal/cluster"
 	"petal/cluster/meta/plans"
+	"petal/cluster/mounts"
 	"petal/cluster/query"
 )
 
@@ -239,18 +240,30 @@ func explainDirectory(ctx context.Context, x *plans.BackupStore, err error) erro
 	return err
 }
 
-// SharesFileSystem reports whether a store is a directory on the same file system as one of the given paths.
-func SharesFileSystem(ctx context.Context, x *plans.BackupStore, paths ...string) bool {
+// CheckApart refuses a store that could be lost together with the node: a directory in memory, or on the same file system as one of
+// the node's own paths.
+func CheckApart(ctx context.Context, x *plans.BackupStore, own ...string) error {
 	dir := directoryOf(x)
-	if dir == "" {
-		return false
+	if dir == "" || mounts.Throwaway() {
+		return nil
 	}
-	store, err := backup.Access(ctx, dir, func(func()) (store syscall.Stat_t, err error) {
-		err = syscall.Stat(dir, &store)
-		return store, err
+	refuse := func(why string) error {
+		return &api.Error{Kind: api.Invalid, Message: dir + " cannot hold backups: " + why,
+			Advice: "mount a network share or a separate drive there, or use an S3 bucket"}
+	}
+	_, err := backup.Access(ctx, dir, func(func()) (any, error) {
+		if err := mounts.CheckDurable(dir); err != nil {
+			return nil, refuse(err.Error())
+		}
+		if at := slices.IndexFunc(own, func(path string) bool { return sameFileSystem(dir, path) }); at >= 0 {
+			return nil, refuse("it is on the same file system as " + own[at] + ", so one failure would destroy the node's data and its backups")
+		}
+		return nil, nil
 	})
-	return err == nil && slices.ContainsFunc(paths, func(path string) bool {
-		var other syscall.Stat_t
-		return syscall.Stat(path, &other) == nil && other.Dev == store.Dev
-	})
+	return err
+}
+
+func sameFileSystem(a, b string) bool {
+	var x, y syscall.Stat_t
+	return syscall.Stat(a, &x) == nil && syscall.Stat(b, &y) == nil && x.Dev == y.Dev
 }

@@ -10,6 +10,7 @@ import (
 const throwawayVariable = "PETAL_THROWAWAY"
 
 // Tests, and the programs that they start, may keep bricks in memory: some need a small drive, and many systems have /tmp there.
+// They also keep their backup stores beside their bricks.
 func init() {
 	if _, set := os.LookupEnv(throwawayVariable); !set {
 		os.Setenv(throwawayVariable, "1")
