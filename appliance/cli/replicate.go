@@ -23,8 +23,8 @@ var replicateSetCommand = spec{
 	name: "set", usage: "start or change the replication of disks to another cluster", args: "DISK[,DISK...]", must: "--remote ADDRESS",
 	description: `The other cluster receives a replica of each disk: first all data, and then the changes
 from one snapshot to the next. Disks that are named together are replicated as of the
-same moment. Without --every, petal sends the latest snapshot, whether you or a schedule
-("petal snapshot schedule") created it.
+same moment. With --every 0, petal creates no snapshots, and sends the latest one that you
+or a schedule ("petal snapshot schedule") created.
 
 You need an access token of the other cluster with the role replica. Create it there:
 
@@ -39,7 +39,8 @@ they are; --every 0, --limit 0 and an empty value such as --class "" remove thei
 		&cli.StringFlag{Name: "remote-token-file", Usage: "read the access token of the other cluster from `FILE`, or from standard input (-)"},
 		&cli.StringFlag{Name: "as", Usage: "`NAME` of the replica; for several disks, a comma-separated list",
 			DefaultText: "the name of the disk"},
-		&cli.StringFlag{Name: "every", Usage: "create and send a snapshot every `TIME`, such as 15m, 1h or 1d; at least 1m"},
+		&cli.StringFlag{Name: "every", Usage: "create and send a snapshot every `TIME`, such as 15m, 1h or 1d; at least 1m",
+			DefaultText: "1h"},
 		&cli.IntFlag{Name: "keep-last", Usage: "keep the newest `N` snapshots in the other cluster", Value: 7},
 		&cli.StringFlag{Name: "limit", Usage: "send at most `SIZE` per second, such as 50MiB; replications to one cluster share their limit",
 			DefaultText: "no limit"},
@@ -83,6 +84,9 @@ func runReplicateSet(c *call) (err error) {
 	return show(c, made, err, func(w io.Writer, x api.Replication) { showReplications(w, []api.Replication{x}) })
 }
 
+// defaultReplicationSeconds is the interval of a new replication.
+const defaultReplicationSeconds = 3600
+
 // withOmitted gives a request the present values of the flags that are not set. If the request joins several
 // replications, it gets the longest retention, the shortest interval and the highest limit that one of them has, and each
 // replica keeps its name.
@@ -104,6 +108,9 @@ func withOmitted(c *call, req api.NewReplication, all []api.Replication) api.New
 			old.Scheme, old.Class, old.SealedClass = cmp.Or(old.Scheme, x.Scheme), cmp.Or(old.Class, x.Class), cmp.Or(old.SealedClass, x.SealedClass)
 			old.Names, old.Limit = names, max(old.Limit, x.Limit)
 		}
+	}
+	if old.Names == nil { // the replication is new
+		old.Every = defaultReplicationSeconds
 	}
 	req.Names, req.Every = ifSet(c, "as", req.Names, old.Names), ifSet(c, "every", req.Every, old.Every)
 	req.Keep, req.Scheme = ifSet(c, "keep-last", req.Keep, cmp.Or(old.Keep, req.Keep)), ifSet(c, "scheme", req.Scheme, old.Scheme)

@@ -315,7 +315,7 @@ func TestBackupOfReplica(t *testing.T) {
 	testenv.Long(t)
 	first, second := startDemo(t, t.TempDir(), "--size", "1MiB"), startDemo(t, t.TempDir(), "--size", "1MiB")
 	vaults, want := [2]*vault{newVault(t, nil), newVault(t, nil)}, make([]byte, 1<<20)
-	first.well("replicate", "set", "demo", "--to", second.dashboard(1), "--as", "copy", "--keep", "1",
+	first.well("replicate", "set", "demo", "--every", "0", "--to", second.dashboard(1), "--as", "copy", "--keep", "1",
 		"--to-token-file", fileWith(t, second.well("access", "create", "r", "--role", "operator")))
 	first.well("replicate", "now", "demo")
 	first.well(vaults[0].add("s")...)

@@ -87,7 +87,7 @@ func (s *backedUpNode) replicate() *node {
 		s.t.Fatal(err)
 	}
 	token := fileWith(s.t, to.wants(s.t, 0, "", "access", "create", "r", "--role", "operator"))
-	s.want(0, "", "replicate", "set", "data", "--to", "https://"+address, "--to-token-file", token, "--keep", "1")
+	s.want(0, "", "replicate", "set", "data", "--every", "0", "--to", "https://"+address, "--to-token-file", token, "--keep", "1")
 	s.want(0, "", "replicate", "now", "data")
 	return to
 }

@@ -88,7 +88,7 @@ func TestReplicaClass(t *testing.T) {
 	c := second.newToken("far --role replica")
 	set := func(flags, warning string) {
 		t.Helper()
-		o := first.do("replicate set data --to " + second.address + " --to-token-file " + second.token + " " + flags)
+		o := first.do("replicate set data --every 0 --to " + second.address + " --to-token-file " + second.token + " " + flags)
 		if !strings.Contains(o.stderr, warning) || warning == "" && o.stderr != "" {
 			t.Errorf("with %s, the warning is %q, want %q", flags, o.stderr, warning)
 		}

@@ -90,7 +90,7 @@ func (d *demo) replicateTo(other *demo) *countingRelay {
 	if err := os.WriteFile(file, []byte(other.well("access", "create", "replication", "--role", "operator")), 0o600); err != nil {
 		d.t.Fatal(err)
 	}
-	d.well("replicate", "set", "data", "--to", relay.address, "--to-token-file", file)
+	d.well("replicate", "set", "data", "--every", "0", "--to", relay.address, "--to-token-file", file)
 	return relay
 }
 

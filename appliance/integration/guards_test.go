@@ -98,7 +98,7 @@ func startGuarded(t *testing.T, bucket *s3test.Server) *guarded {
 	// The locked snapshot and the second backup get half of their data from an earlier one.
 	contents := g.write("data", guardedSize)
 	d.well("snapshot", "create", "data", "--name", "early")
-	d.well("replicate", "set", "data", "--to", g.sender.address, "--to-token-file", fileWith(t, g.sender.token))
+	d.well("replicate", "set", "data", "--every", "0", "--to", g.sender.address, "--to-token-file", fileWith(t, g.sender.token))
 	d.well(g.vault.add("far")...)
 	d.well("backup", "set", "data", "--to", "far", "--every", "30d", "--keep", "30d", "--lock")
 	g.recordCopies(d.awaitPlan(1, "far", "the first backup", backedUp).Snapshot, contents)

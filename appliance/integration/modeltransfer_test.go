@@ -187,7 +187,7 @@ func (m *modelRun) setReplication(p *shadowPair) {
 	for _, n := range there.nodes {
 		to = append(to, n.admin)
 	}
-	m.do(p.source.site, "replicate", "set", p.source.name, "--to", strings.Join(to, ","), "--to-token-file", file,
+	m.do(p.source.site, "replicate", "set", p.source.name, "--every", "0", "--to", strings.Join(to, ","), "--to-token-file", file,
 		"--as", p.replica.name, "--keep", "1", "--delete-now") // a disk that has yielded may hold more received snapshots
 	m.replicateNow(p)
 }

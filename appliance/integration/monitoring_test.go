@@ -96,7 +96,7 @@ func plantSecrets(t *testing.T, n *node) (secrets []string) {
 	if err := other.client().Reload(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	n.ask(t, "replicate", "set", "data", "--to", there, "--to-token-file", file(other.ask(t, "access", "create", "r", "--role", "operator")))
+	n.ask(t, "replicate", "set", "data", "--every", "0", "--to", there, "--to-token-file", file(other.ask(t, "access", "create", "r", "--role", "operator")))
 
 	n.ask(t, newVault(t, s3test.Start(t)).add("offsite")...)
 	secrets = append(secrets, s3test.SecretKey)

@@ -98,7 +98,7 @@ func (s processScript) receive() (sender *processMachine, set string) {
 	eventually(s.w.t, healLimit, "the cluster is well", func() bool { return s.Err != nil || s.w.petal(n1, []string{"cluster", "status"}).Status == 0 })
 	sender, set = s.startOther(fmt.Sprint("127.0.0.2:", s.port)), "replicate set r --to "+listen+" --to-token-file "+token
 	s.at(sender, "disk create r --size 1MiB --to iqn.2026-11.host:a")
-	s.at(sender, set)
+	s.at(sender, set+" --every 0")
 	s.at(sender, "replicate now r")
 	return sender, set
 }
@@ -108,7 +108,7 @@ func (s processScript) replicate(disks string) *processMachine {
 	listen := fmt.Sprint("127.0.0.1:", s.port)
 	other := s.startOther(listen)
 	token := fileWith(s.w.t, s.at(other, "access create replication --role operator"))
-	s.Petal("replicate set " + disks + " --to " + listen + " --to-token-file " + token)
+	s.Petal("replicate set " + disks + " --every 0 --to " + listen + " --to-token-file " + token)
 	s.Petal("replicate now a")
 	return other
 }

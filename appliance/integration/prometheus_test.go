@@ -119,7 +119,7 @@ func TestPrometheus(t *testing.T) {
 		other.client().Reload(t.Context()) != nil {
 		t.Fatal("the other cluster is not ready: ", err)
 	}
-	d.well("replicate", "set", "demo", "--to", there, "--to-token-file", token)
+	d.well("replicate", "set", "demo", "--every", "0", "--to", there, "--to-token-file", token)
 	d.well("snapshot", "create", "demo")
 	d.well(newVault(t, nil).add("s")...)
 	d.well("backup", "set", "demo", "--to", "s")

@@ -48,7 +48,7 @@ func (s site) do(command string) outcome {
 
 func (s site) replicate(disks string, to site) {
 	s.t.Helper()
-	s.do("replicate set " + disks + " --to " + to.address + " --to-token-file " + to.token)
+	s.do("replicate set " + disks + " --every 0 --to " + to.address + " --to-token-file " + to.token)
 }
 
 // admits checks which of the hosts a and b can log in to the target of a disk. Those that need the CHAP
@@ -194,7 +194,7 @@ func TestReplicationSetAgain(t *testing.T) {
 	token := fileWith(t, to.wants(t, 0, "", "access", "create", "r", "--role", "operator"))
 	set := func(keep, words string) {
 		t.Helper()
-		from.wants(t, 0, words, "replicate", "set", "data", "--to", "https://"+address, "--to-token-file", token, "--keep", keep)
+		from.wants(t, 0, words, "replicate", "set", "data", "--every", "0", "--to", "https://"+address, "--to-token-file", token, "--keep", keep)
 	}
 	from.wants(t, 0, "", "disk", "create", "data", "--size", "1MiB")
 	set("9", "")
@@ -229,7 +229,7 @@ func TestReplicationLimit(t *testing.T) {
 	from, to, data := startSite(t), startSite(t), make([]byte, 1<<20)
 	rand.Read(data)
 	from.do("disk import " + fileWith(t, string(data)) + " data --format raw")
-	set := "replicate set data --to " + to.address + " --to-token-file " + to.token
+	set := "replicate set data --every 0 --to " + to.address + " --to-token-file " + to.token
 	if o := from.petal(t, strings.Fields(set+" --limit 1KiB")...); o.status == 0 || !strings.Contains(o.stderr, "at least 64KiB") {
 		t.Errorf("a tiny limit: status %d\n%s", o.status, o.stderr)
 	}

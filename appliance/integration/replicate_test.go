@@ -68,7 +68,8 @@ func TestReplicate(t *testing.T) {
 
 	well(there, "disk", "create", "log", "--size", "1MiB")
 	load := startLoad(t, first.urlAt(3), "--size", "32MiB", scaledLoad())
-	well(there, "replicate", "set", "demo,log", "--to", "https://"+toSecond, "--to-token-file", access(here), "--as", "copy,log", "--keep", "2")
+	well(there, "replicate", "set", "demo,log", "--every", "0", "--to", "https://"+toSecond, "--to-token-file", access(here),
+		"--as", "copy,log", "--keep", "2")
 	for i := range 3 {
 		name := fmt.Sprint("s", i)
 		well(there, "snapshot", "create", "demo,log", "--name", name)
@@ -124,7 +125,7 @@ func TestReplicate(t *testing.T) {
 
 	token := access(there)
 	well(there, "replicate", "yield", "demo")
-	well(here, "replicate", "set", "copy", "--to", toFirst, "--to-token-file", token, "--as", "demo")
+	well(here, "replicate", "set", "copy", "--every", "0", "--to", toFirst, "--to-token-file", token, "--as", "demo")
 	well(here, "replicate", "now", "copy")
 	list, err := second.client().Replications(ctx)
 	if err != nil || len(list) != 1 {
@@ -133,7 +134,7 @@ func TestReplicate(t *testing.T) {
 	if now := list[0].Snapshot; sum(here, "copy", now) != sum(there, "demo", now) {
 		t.Error("the first cluster does not have what the second one has")
 	}
-	well(here, "replicate", "set", "log", "--to", toFirst, "--to-token-file", token, "--as", "cold", "--scheme", "parity")
+	well(here, "replicate", "set", "log", "--every", "0", "--to", toFirst, "--to-token-file", token, "--as", "cold", "--scheme", "parity")
 	well(here, "replicate", "now", "log")
 	if d, err := api.NewClient(there).Disk(ctx, "cold"); err != nil || d.Scheme != "parity:2+1" {
 		t.Errorf("a new replica with parity on three nodes has the scheme %q: %v", d.Scheme, err)

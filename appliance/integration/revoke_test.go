@@ -47,7 +47,7 @@ func tokensSurvive(t *testing.T, program string) {
 			t.Fatalf("petal %v: status %d\n%s", args, o.status, o.stderr)
 		}
 	}
-	replicate := []string{"replicate", "set", "data", "--to", d.dashboard(1), "--to-token-file", file}
+	replicate := []string{"replicate", "set", "data", "--every", "0", "--to", d.dashboard(1), "--to-token-file", file}
 	create()
 	l := startLoad(t, d.urlAt(1))
 	for node := 1; node <= 3 && program != binary; node++ {

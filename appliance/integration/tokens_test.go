@@ -85,7 +85,7 @@ func TestPrefixToken(t *testing.T) {
 		t.Error(o.stderr)
 	}
 
-	s.do("replicate set pve.a,secret --to " + fmt.Sprint("127.0.0.1:", freePort(t)) + " --to-token-file " + s.token)
+	s.do("replicate set pve.a,secret --every 0 --to " + fmt.Sprint("127.0.0.1:", freePort(t)) + " --to-token-file " + s.token)
 	if o := s.withToken("replicate list --json"); strings.TrimSpace(o.stdout) != "[]" {
 		t.Errorf("the token sees a replication with a foreign disk: %s%s", o.stdout, o.stderr)
 	}
@@ -208,7 +208,7 @@ func TestReplicaRetention(t *testing.T) {
 	first, second := startSite(t), startSite(t)
 	first.do("disk create data --size 1MiB --to iqn.2026-11.host:a")
 	c := second.newToken("far --role replica --keep-for 1s --follow-rules yes --quota 1MiB")
-	first.do("replicate set data --keep 2 --to " + second.address + " --to-token-file " + second.token)
+	first.do("replicate set data --keep 2 --every 0 --to " + second.address + " --to-token-file " + second.token)
 	first.do("replicate now data")
 	first.do("target acl iqn.2026-11.petal:data --add iqn.2026-11.host:b")
 	want := []string{first.do("replicate now data").stdout, first.do("replicate now data").stdout}

@@ -67,12 +67,12 @@ func following(keys, oldKeys, oldValues []string) []string {
 	return values
 }
 
-// empties reports whether the user has removed a value that the form's command would keep if its flag were omitted.
+// empties reports whether the user has removed a value that the form's command would keep, or assume, if its flag were omitted.
 func (f *Form) empties(x field) bool {
 	if x.sticky && len(f.values[x.name]) == 0 {
 		return !isZero(f.present()[x.key])
 	}
-	return f.Task.identity != nil && len(f.values[x.name]) == 0 && len(f.was[x.name]) > 0
+	return f.Task.identity != nil && len(f.values[x.name]) == 0 && (len(f.was[x.name]) > 0 || x.zero != "" && x.initial != "")
 }
 
 // condition returns the context for the form's request. A change of a target's list then fails if the list has changed

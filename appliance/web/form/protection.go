@@ -9,7 +9,7 @@ var replicationRows = []row{
 				help: "The addresses of their dashboards, such as 198.51.100.7:3261, separated by commas."},
 			{key: "token", label: "Token of the other cluster", flag: "remote-token-file", optional: true,
 				help: "Create it there, with the role replica. If empty, an existing replication keeps its token."},
-			{key: "every_seconds", label: "Send a new snapshot every", initial: "1h",
+			{key: "every_seconds", label: "Send a new snapshot every", initial: "1h", zero: "0",
 				help: "Such as 15m or 1d. If empty, the snapshots that you or a schedule take are sent."},
 			{key: "keep", label: "Snapshots that the other cluster keeps", flag: "keep-last", initial: "7",
 				help: "A lower number takes effect after 24 hours."},
