@@ -121,7 +121,7 @@ func (a classes) RenameClass(ctx context.Context, name string, to api.ClassChoic
 }
 
 // layout resolves the scheme and the classes that a request names, each of which may be empty. They default to those
-// of the placement "from". If that is nil, the disk is new, and an empty scheme is left for the cluster to choose.
+// of the placement "from". If that is nil, the disk is new, and the scheme may remain empty, for the cluster to choose.
 func (a *core) layout(ctx context.Context, from *placement.GMap, scheme, class, sealed string) (_ string, c placement.Classes, err error) {
 	s := a.node.State()
 	if c = placement.OneClass(s.DefaultClass()); from != nil {

@@ -156,10 +156,38 @@ func parityFor(nodes int) placement.Scheme {
 	return placement.Parity(2, 1)
 }
 
-// chooseScheme replaces the name "parity" by a specific scheme. It also returns notes for the administrator
+// maxDrivesForMirror is the number of drives up to which two copies are the default. The risk that two drives of one link fail together
+// grows with their number; docs/planning.md computes it.
+const maxDrivesForMirror = 30
+
+// needsThreeCopies reports whether mirror3 is the default in a class. It counts the nodes that are down, so that an outage does not
+// silently cost a new disk its third copy. The rule is not part of State.DefaultScheme, because old commands depend on that.
+func needsThreeCopies(s *meta.State, class placement.Class) bool {
+	var nodes, drives int
+	for _, v := range layout.NodesWith(s.DataNodes(), class) {
+		if !v.Draining && s.CanEncrypt(v, class) {
+			nodes++
+			drives += len(v.BricksIn(class))
+		}
+	}
+	return drives > maxDrivesForMirror && nodes >= placement.Mirror3.Copies()
+}
+
+// defaultScheme returns the name of the scheme that a new disk gets in a class, unless its request names one.
+func defaultScheme(s *meta.State, class placement.Class) string {
+	if needsThreeCopies(s, class) {
+		return placement.Mirror3.String()
+	}
+	return s.DefaultScheme()
+}
+
+// chooseScheme replaces the name "parity" by a specific scheme, and an empty name by mirror3 in a large class. It also returns notes
 // if the cluster is too small for all guarantees of the scheme. It does not check whether the scheme is
 // possible; the cluster refuses one that is not. The class is that of the sealed data.
 func chooseScheme(s *meta.State, asked string, class placement.Class, now time.Time) (name string, notes []string) {
+	if asked == "" && needsThreeCopies(s, class) {
+		return placement.Mirror3.String(), nil
+	}
 	nodes := len(newDiskNodes(s, class, now))
 	kind, _ := placement.ParseScheme(asked)
 	if asked == api.AnyParity {

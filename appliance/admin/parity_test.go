@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"testing"
@@ -10,6 +11,8 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/control"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/meta/metatest"
+	"petal/placement"
 )
 
 // wantWords checks that each of words occurs in got.
@@ -39,6 +42,31 @@ func TestChooseScheme(t *testing.T) {
 			}
 		}
 	})
+}
+
+// TestDefaultScheme checks that a class with more than 30 drives gives new disks three copies, if it has the nodes for them.
+func TestDefaultScheme(t *testing.T) {
+	edge := metatest.Large(t, 3, 10, 1)
+	large := metatest.WithBrick(t, edge, placement.Brick{Server: 1, Number: 10}, 1)
+	for what, c := range map[string]struct {
+		state *meta.State
+		want  string
+	}{
+		"one node":                    {metatest.Large(t, 1, 31, 1), "stripe"},
+		"two nodes":                   {metatest.Large(t, 2, 16, 1), "mirror"},
+		"30 drives":                   {edge, "mirror"},
+		"31 drives":                   {large, "mirror3"},
+		"a node that is down":         {metatest.With(t, large, metatest.DownSince(1, 3)), "mirror3"},
+		"a drive of a separate class": {metatest.With(t, large, metatest.ClassOf("n1", 10, "ssd")), "mirror"},
+	} {
+		chosen, _ := chooseScheme(c.state, "", "", time.Now())
+		if shown := defaultScheme(c.state, ""); shown != c.want || cmp.Or(chosen, c.state.DefaultScheme()) != c.want {
+			t.Errorf("%s: petal chooses %q and shows %s, want %s", what, chosen, shown, c.want)
+		}
+	}
+	if chosen, _ := chooseScheme(large, "mirror", "", time.Now()); chosen != "mirror" {
+		t.Errorf("a request for mirror gets %s", chosen)
+	}
 }
 
 // TestMovesOfShards checks that the shards of two nodes that are down are counted and moved.

@@ -29,6 +29,9 @@ func (a *core) classSpaces(ctx context.Context, s *meta.State) []api.ClassSpace 
 			space := cluster.ClassSpace(ctx, a.node, class)
 			x := api.ClassSpace{Class: class.String(), Default: class == s.DefaultClass(),
 				Capacity: capacities(newDiskNodes(s, class, time.Now()), limitByHomes(homeHolders(s, class), space))}
+			for j, c := range x.Capacity {
+				x.Capacity[j].Default = c.Scheme == defaultScheme(s, class)
+			}
 			for _, v := range layout.NodesWith(s.DataNodes(), class) {
 				x.Nodes, x.Bricks = x.Nodes+1, x.Bricks+len(v.BricksIn(class))
 			}

@@ -38,6 +38,7 @@ type Capacity struct {
 	Scheme    string `json:"scheme"`
 	Available uint64 `json:"available" doc:"bytes of data that still fit"`
 	Total     uint64 `json:"total" doc:"bytes of data that would fit if the cluster were empty"`
+	Default   bool   `json:"default,omitempty" doc:"a new disk gets this scheme unless it names another"`
 }
 
 // ParityService seals disks and reports space. Its methods ask all nodes, and wait at most half a second for a

@@ -120,7 +120,7 @@ type NewDisk struct {
 	BlockSize int     `json:"block_size,omitempty" doc:"512 (default) or 4096"`
 	WriteBack bool    `json:"write_back,omitempty"`
 	ReadOnly  bool    `json:"read_only,omitempty"`
-	Scheme    string  `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"default: the source's, mirror or stripe"`
+	Scheme    string  `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"default: the source's, or by the drives"`
 	Home      string  `json:"home,omitempty" scope:"-" doc:"the name of a node, auto, follow, or none (default); a clone has the home of its source"`
 	Target    string  `json:"target,omitempty" scope:"target" doc:"target for the disk, created if necessary; default: IQN_BASE:NAME"`
 	LUN       *uint16 `json:"lun,omitempty" doc:"0 to 255; default: the lowest free number, preferring one that no other disk has had"`

@@ -68,7 +68,7 @@ func placeFlags() []cli.Flag {
 var schemes = []string{"stripe", "mirror", "mirror3", api.AnyParity, "parity:2+1",
 	"parity:2+2", "parity:4+1", "parity:4+2", "parity:8+1", "parity:8+2"}
 
-const schemeDefault = "mirror if there are at least two nodes"
+const schemeDefault = "mirror with two or more nodes; mirror3 with three or more, and over 30 drives"
 
 const schemeUsage = "`SCHEME`: stripe (one copy), mirror (two), mirror3 (three), " +
 	"parity:K+M (K = 2, 4 or 8 data shards and M = 1 or 2 parity shards, on K+M nodes), or parity (chosen by the number of nodes)"

@@ -297,7 +297,7 @@ func (c *controller) GetCapacity(ctx context.Context, r *spec.GetCapacityRequest
 func available(capacities []api.Capacity, scheme string) uint64 {
 	var figures []uint64
 	for _, x := range capacities {
-		if scheme == "" && (x.Scheme == "stripe" || x.Scheme == "mirror") || scheme != "" && (class{scheme: scheme}).allows(x.Scheme) {
+		if scheme == "" && (x.Default || x.Scheme == "stripe" || x.Scheme == "mirror") || scheme != "" && (class{scheme: scheme}).allows(x.Scheme) {
 			figures = append(figures, x.Available)
 		}
 	}

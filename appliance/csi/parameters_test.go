@@ -216,3 +216,11 @@ func TestBadConfig(t *testing.T) {
 		}
 	}
 }
+
+// TestCapacityOfDefaultScheme checks that a class without a scheme gets the capacity of three copies where those are the default.
+func TestCapacityOfDefaultScheme(t *testing.T) {
+	all := []api.Capacity{{Scheme: "stripe", Available: 6}, {Scheme: "mirror", Available: 3}, {Scheme: "mirror3", Available: 2, Default: true}}
+	if got := available(all, ""); got != 2 {
+		t.Errorf("%d bytes are available, want 2", got)
+	}
+}

@@ -129,6 +129,9 @@ func (c *newCluster) hasClass(name string) bool {
 // capacity returns the space for a disk, or false if its class has too few nodes for its scheme.
 func (c *newCluster) capacity(d api.RestoredDisk) (api.Capacity, bool) {
 	all := c.space.CapacityIn(d.Class, d.SealedClass)
+	if at := slices.IndexFunc(all, func(x api.Capacity) bool { return x.Default }); at >= 0 && d.Scheme == "" {
+		return all[at], true
+	}
 	for _, scheme := range []string{cmp.Or(d.Scheme, "mirror"), cmp.Or(d.Scheme, "stripe")} {
 		if at := slices.IndexFunc(all, func(x api.Capacity) bool { return x.Scheme == scheme }); at >= 0 {
 			return all[at], true

@@ -15,7 +15,7 @@ var (
 	disksField  = field{key: "disks", label: "Disks", pick: "disk"}
 	schemeField = field{key: "scheme", label: "Scheme", pick: "scheme", options: []string{},
 		help: "stripe keeps one copy, mirror two and mirror3 three. parity:K+M survives the loss of M nodes in less space. " +
-			"With two or more nodes the default is mirror."}
+			"The default is mirror with two or more nodes, and mirror3 with three or more and over 30 drives."}
 	homeField = field{key: "home", label: "Home node", pick: "node", options: []string{api.AutoHome, api.FollowHome, api.NoHome}, rare: true,
 		help: "The home holds a whole copy and coordinates all writes, which is faster. With follow, it is the node on which the host runs. " +
 			"With none, the disk is spread over all nodes."}

@@ -162,6 +162,7 @@ sub space {
     my ($class) = grep { defined($wanted) ? $_->{class} eq $wanted : $_->{default} } @$classes;
     die "petal: the cluster has no class '$wanted' (see `petal drive class list`)\n" if !$class && defined($wanted);
     my %capacity = map { $_->{scheme} => $_ } ($class->{capacity} // [])->@*;
+    ($scheme) = grep { $capacity{$_}{default} } keys %capacity if !defined($scheme);
     my $space = $capacity{ $scheme // (($class->{nodes} // 0) > 1 ? 'mirror' : 'stripe') } // return (0, 0);
     return map { 0 + checked('number', $_) } $space->@{qw(total available)};
 }
