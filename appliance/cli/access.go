@@ -15,7 +15,7 @@ var accessCommand = group("token", "manage the access tokens for administration 
 	accessCreateCommand, accessListCommand, accessSetCommand, accessRemoveCommand)
 
 var accessCreateCommand = spec{
-	name: "create", usage: "create an access token for a person or a program", args: "NAME", must: "--role ROLE",
+	name: "create", usage: "create an access token for a person or a program", args: "NAME", must: "--role ROLE", secret: true,
 	description: `Prints a new token. The token is a secret and is shown only once. Store it in the file
 ~/.config/petal/token, with mode 600, or in PETAL_ACCESS_TOKEN. Commands such as
 "petal --node ADDRESS status" then work with every node that has "listen" under [admin]

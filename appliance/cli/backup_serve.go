@@ -22,7 +22,7 @@ import (
 )
 
 var backupServeCommand = spec{
-	name: "serve", usage: "present a backup as an iSCSI disk, to copy files from it", args: "STORE DISK[@BACKUP]", must: "--identity FILE",
+	name: "serve", usage: "present a backup as an iSCSI disk, to copy files from it", args: "STORE DISK[@BACKUP]", must: "--identity FILE", secret: true,
 	description: `Runs an iSCSI target on this machine until it is interrupted, and prints the commands with
 which a host logs in. The target requires a new CHAP secret, and the disk has a new WWID.
 Only the data that hosts read is downloaded. BACKUP is as for "petal backup restore".

@@ -20,10 +20,13 @@ var (
 )
 
 // keySource returns the value of --encrypt. An empty value is an error, so that a script with an unset variable does not
-// create a drive that is not encrypted.
+// create a drive that is not encrypted. If there is a source, keySource makes standard error private, which may show a recovery key.
 func keySource(c *call) (setup.KeySource, error) {
 	if !c.IsSet("encrypt") {
 		return "", nil
+	}
+	if err := makePrivate(c.err); err != nil {
+		return "", err
 	}
 	return setup.ParseKeySource(c.String("encrypt"))
 }

@@ -180,6 +180,7 @@ type spec struct {
 	run         func(*call) error // nil for a group
 	subs        []spec            // the everyday commands come first
 	hidden      bool              // it was released, but another command now does its task
+	secret      bool              // its standard output may contain a secret
 }
 
 var jsonFlag = &cli.BoolFlag{Name: "json", Usage: "print results and errors as JSON"}
@@ -202,6 +203,11 @@ func build(specs ...spec) (all []*cli.Command) {
 				}
 				if err := checkArgs(ctx, sp.args, sp.must); err != nil {
 					return err
+				}
+				if sp.secret {
+					if err := makePrivate(ctx.App.Writer); err != nil {
+						return err
+					}
 				}
 				return explainNotFound(ctx, sp.run(&call{ctx, ctx.App.Reader, ctx.App.Writer, ctx.App.ErrWriter}))
 			},

@@ -42,7 +42,7 @@ Start the node afterwards. To add another node, run "petal cluster token" here a
 const longestToken = 30 * 24 * time.Hour
 
 var clusterTokenCommand = spec{
-	name: "token", usage: "create a token that lets a node join the cluster",
+	name: "token", usage: "create a token that lets a node join the cluster", secret: true,
 	description: `Prints a token for "petal node join --token". Keep it secret: anyone who has it can join
 the cluster until the token is used up or expires.`,
 	flags: nodeFlags(

@@ -124,7 +124,7 @@ func runHostSet(c *call) (err error) {
 }
 
 var hostScriptCommand = spec{
-	name: "script", usage: "print the script that connects a host to its disks", args: "HOST",
+	name: "script", usage: "print the script that connects a host to its disks", args: "HOST", secret: true,
 	description: `The script sets up multipath and timeouts, logs in to each portal, and names the devices. It
 can be run again at any time. It contains the host's CHAP secret, so this command needs the
 role operator and is recorded in the audit log.

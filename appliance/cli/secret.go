@@ -36,6 +36,26 @@ func (c *call) readSecret(flag, user string, fresh bool) (string, error) {
 	return c.secretOf(flag, "standard input", oneLine{c.in})
 }
 
+// makePrivate lets only its owner use the file to which an output is redirected. It must be called before a secret is created,
+// so that a failure loses none. Terminals and pipes stay as they are.
+func makePrivate(output any) error {
+	f, ok := output.(*os.File)
+	if !ok {
+		return nil
+	}
+	const others = 0o077
+	info, err := f.Stat()
+	if err != nil || !info.Mode().IsRegular() || info.Mode()&others == 0 {
+		return nil
+	}
+	err = f.Chmod(info.Mode() &^ others)
+	if now, failed := f.Stat(); err != nil || failed != nil || now.Mode()&others != 0 { // some file systems ignore the change
+		return config.WithHint(errors.New("the output would contain a secret, but goes to a file that cannot be closed to other users"),
+			"redirect it to a new file in your home directory")
+	}
+	return nil
+}
+
 func (c *call) terminal() *os.File {
 	if isTerminal(c.in) {
 		return c.in.(*os.File)

@@ -21,7 +21,7 @@ import (
 const setupTimeout = 30 * time.Minute
 
 var setupCommand = spec{
-	name: "setup", usage: "set up this machine as a node: drives, petal.toml, cluster and service",
+	name: "setup", usage: "set up this machine as a node: drives, petal.toml, cluster and service", secret: true,
 	description: `Run this command once on each machine, as root. It asks for what it needs, shows its
 plan, and finally prints the command to run on the next machine. With --yes it uses
 defaults instead of asking, but you must still say where to store the data. If it is

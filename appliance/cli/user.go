@@ -91,7 +91,7 @@ var userRemoveCommand = spec{name: "remove", usage: "remove a user, and end the 
 	run: func(c *call) error { return c.done("removed", c.arg(0), c.node().Users().Remove(c.ctx(), c.arg(0))) }}
 
 var userLinkCommand = spec{
-	name: "link", usage: "print a link that logs in to the dashboard once, as an admin",
+	name: "link", usage: "print a link that logs in to the dashboard once, as an admin", secret: true,
 	description: `Run this command as root on a node. The link works once, within 15 minutes, and its
 login lasts an hour. Use it to create the first user, or when no admin can log in.`,
 	flags: nodeFlags(),
