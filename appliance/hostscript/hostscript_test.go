@@ -198,6 +198,43 @@ func TestMultipathFiles(t *testing.T) {
 	}
 }
 
+// TestSecretIsNoArgument runs the part of the script for Linux that configures a target. The secret must reach each record, in both
+// of open-iscsi's layouts, and no program may get it as an argument.
+func TestSecretIsNoArgument(t *testing.T) {
+	testenv.PastLoss(t)
+	const key = "node.session.auth.password"
+	dir, h := t.TempDir(), hostWith("linux", "")
+	secret := "hush" + strings.Join(hostile, "")
+	h.Targets[0].Secret = secret
+	functions, _, _ := strings.Cut(mustWrite(t, h), `[ "$(id -u)" = 0 ]`)
+	script := strings.NewReplacer("/etc/", dir+"/etc/", "/var/", dir+"/var/").Replace(functions) + `
+		umask 022
+		for program in iscsiadm sed rm mv; do
+			printf '#!/bin/sh\necho "$@" >>arguments\n[ %s = iscsiadm ] || exec %s "$@"\n' $program "$(command -v $program)" >$program
+			chmod +x $program
+		done
+		mkdir -p etc/iscsi/nodes/t var/lib/iscsi/nodes/t/a,3260,1
+		printf '%s = old\n%s_in = mutual\n' $1 $1 | tee etc/iscsi/nodes/t/b,3260 >var/lib/iscsi/nodes/t/a,3260,1/default
+		PATH=$PWD:$PATH
+		each_target configure_target; each_target configure_target)`
+	cmd := exec.Command("sh", "-s", key)
+	cmd.Dir, cmd.Stdin = dir, strings.NewReader(script)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	if got := readFile(t, dir+"/arguments"); strings.Contains(got, "hush") || !strings.Contains(got, "authmethod -v CHAP") {
+		t.Errorf("the programs got the arguments\n%s", got)
+	}
+	for _, file := range []string{dir + "/etc/iscsi/nodes/t/b,3260", dir + "/var/lib/iscsi/nodes/t/a,3260,1/default"} {
+		if got, want := readFile(t, file), key+"_in = mutual\n"+key+" = "+secret+"\n"; got != want {
+			t.Errorf("%s is\n%s", file, got)
+		}
+		if info, err := os.Stat(file); err != nil || info.Mode() != 0o600 {
+			t.Errorf("%s is not private: %v", file, err)
+		}
+	}
+}
+
 // TestESXi runs the script against testdata/esxcli.sh. The shell of ESXi is BusyBox, but lacks many of its programs, such as tr.
 func TestESXi(t *testing.T) {
 	text, dir, programs := strings.Join(hostile, ""), t.TempDir(), t.TempDir()

@@ -102,7 +102,7 @@ configure_target() {
   done
   set -- # without an account of the host, keep the one that the administrator may have set
   if [ -n "$user" ]; then
-    set -- -n node.session.auth.authmethod -v CHAP -n node.session.auth.username -v "$user" -n node.session.auth.password -v "$secret"
+    set -- -n node.session.auth.authmethod -v CHAP -n node.session.auth.username -v "$user"
   fi
   for setting in node.leading_login=No node.session.scan=auto node.session.reopen_max=0; do # old versions lack some of these
     case $record in *"${setting%=*} = "*) set -- "$@" -n "${setting%=*}" -v "${setting#*=}" ;; esac
@@ -110,6 +110,23 @@ configure_target() {
   iscsiadm -m node -T "$target" -o update "$@" -n node.startup -v automatic \
     -n node.session.timeo.replacement_timeout -v {{.Replacement}} \
     -n 'node.conn[0].timeo.noop_out_interval' -v {{.Ping}} -n 'node.conn[0].timeo.noop_out_timeout' -v {{.Ping}}
+  if [ -n "$user" ]; then store_secret; fi
+}
+
+# iscsiadm takes a secret only as an argument, which every user can see. So the shell writes it into the records of $target itself.
+store_secret() {
+  stored=false
+  for root in /etc/iscsi/nodes /var/lib/iscsi/nodes; do
+    for file in "$root/$target"/* "$root/$target"/*/*; do
+      [ -f "$file" ] || continue
+      rm -f "$root.new" # the draft lies outside $root, all of whose files iscsiadm reads
+      (umask 077 && sed '/^node\.session\.auth\.password *=/d' "$file" >"$root.new")
+      say "node.session.auth.password = $secret" >>"$root.new"
+      mv "$root.new" "$file"
+      stored=true
+    done
+  done
+  $stored || fail "iscsiadm keeps the records of $target neither in /etc/iscsi/nodes nor in /var/lib/iscsi/nodes."
 }
 
 # sessions TARGET counts the sessions that work. A session with a dead node remains, and keeps trying to reconnect.
