@@ -107,7 +107,7 @@ func (d *demo) replaceFromPage(m *mouse, dead, at int) {
 	machine.answer("Address of the dashboard", d.dashboard(at))
 	machine.answer("Continue?", "yes")
 	said := machine.await("\nsucceeded\n")
-	if !strings.Contains(said, "Hosts reach it at "+d.portal(at)) || strings.Contains(said, "first disk") || strings.Contains(said, "more machines") {
+	if !strings.Contains(said, "Hosts reach it at "+d.portal(at)) || strings.Contains(said, "first disk") || strings.Contains(said, "more machine") {
 		d.t.Error("setup ends with the wrong advice")
 	}
 	m.until("!document.querySelector('#alarm h2')")

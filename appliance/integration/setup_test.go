@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"petal/appliance/api"
 	"petal/tools/testenv"
 )
 
@@ -55,14 +56,14 @@ wait`)
 	t.Cleanup(func() { first.Process.Kill(); first.Wait() })
 	var result struct {
 		Serving bool
-		Token   struct{ Token string }
+		Token   api.Token
 		Next    string
 	}
 	eventually(t, runLimit, "the first node serves", func() bool {
 		text, err := os.ReadFile(filepath.Join(first.Dir, "done"))
 		return err == nil && json.Unmarshal(text, &result) == nil
 	})
-	if !result.Serving || !strings.HasPrefix(result.Next, "petal setup --token -") {
+	if !result.Serving || result.Token.Uses != 1 || !strings.HasPrefix(result.Next, "petal setup --token -") {
 		t.Fatalf("%+v\n%s", result, said)
 	}
 

@@ -31,10 +31,8 @@ const (
 	DefaultBrick = config.DefaultDir + "/brick"
 )
 
-const (
-	serveTimeout = 2 * time.Minute // for the node to start
-	tokenUses    = 5               // nodes that may join with the token in a Result
-)
+// serveTimeout is how long the node may take to start.
+const serveTimeout = 2 * time.Minute
 
 // Dialog connects a setup to its user.
 type Dialog struct {
@@ -54,9 +52,9 @@ type Result struct {
 	Done    []string       `json:"done"`
 	Serving bool           `json:"serving"`
 	Start   string         `json:"start,omitempty"` // command that starts the node, if setup cannot start it
-	Token   *api.Token     `json:"token,omitempty"` // join token for further nodes
+	Token   *api.Token     `json:"token,omitempty"` // join token for one further node
 	Link    *api.LoginLink `json:"link,omitempty"`  // logs in to the dashboard once
-	Next    string         `json:"next,omitempty"`  // command to run on further machines
+	Next    string         `json:"next,omitempty"`  // command to run on the next machine
 
 	members  []api.Node
 	onSystem []string // bricks on the system drive
@@ -165,7 +163,7 @@ func descriptions(steps []step) []string {
 	return out
 }
 
-// result waits until the node serves, and creates a join token for further nodes. Without systemd
+// result waits until the node serves, and creates a join token for the next node. Without systemd
 // it does not wait for a stopped node, because the user has to start it. If setup has changed only the node's
 // key, or has replaced a node, it creates no token.
 func (m *Machine) result(ctx context.Context, onlyKey, replaced bool) (*Result, error) {
@@ -219,7 +217,7 @@ func (m *Machine) result(ctx context.Context, onlyKey, replaced bool) (*Result, 
 	if r.members, err = node.Nodes(ctx); err != nil {
 		return nil, err
 	}
-	token, err := node.CreateToken(ctx, api.NewToken{Seconds: int64(time.Hour / time.Second), Uses: tokenUses})
+	token, err := node.CreateToken(ctx, api.NewToken{})
 	if err != nil {
 		return nil, err
 	}
@@ -258,8 +256,9 @@ func (r *Result) Print(w io.Writer) {
 	fmt.Fprintf(w, "\n%s is running.\n", r.Node)
 	create := "Create"
 	if r.Token != nil {
-		fmt.Fprintf(w, "\nUp to %d more machines can join until %s. On each of them, run\n\n    %s\n\nand enter this token when it asks:\n\n    %s\n",
-			tokenUses, r.Token.Expires.Local().Format(time.TimeOnly), r.Next, r.Token.Token)
+		fmt.Fprintf(w, "\nOne more machine can join until %s. There, run\n\n    %s\n\nand enter this token when it asks:\n\n    %s\n\n"+
+			"That setup then prints a token for the next machine, and so does `petal cluster token`.\n",
+			r.Token.Expires.Local().Format(time.TimeOnly), r.Next, r.Token.Token)
 		if withData := slices.DeleteFunc(slices.Clone(r.members), func(n api.Node) bool { return n.Kind == "witness" }); len(withData) < 2 {
 			create = "Once there are two nodes, new disks are mirrored. Then create"
 		}
