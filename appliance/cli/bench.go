@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -17,6 +18,7 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/sys/unix"
 
+	"petal/appliance/api"
 	"petal/appliance/config"
 	"petal/appliance/demo"
 	"petal/target/initiator"
@@ -26,9 +28,9 @@ import (
 
 var benchCommand = spec{
 	name: "bench", usage: "measure the performance of iSCSI disks, or verify that they keep data", args: "URL...",
-	description: `THE DISKS ARE OVERWRITTEN, unless all commands are reads (--read 100). A disk that
-contains a partition table, a file system, LVM, LUKS, RAID, ZFS or swap is refused
-unless --overwrite is given.
+	description: `The benchmark writes to the disks, unless all commands are reads (--read 100). Without
+--overwrite, it refuses a disk on which it finds data that no benchmark has written. It also
+refuses a disk that a host is logged in to, if the local node or that of --node has the disk.
 
 URL is iscsi://[USER[%SECRET]@]HOST[:PORT]/TARGET/LUN, and may name any iSCSI target.
 There is one job for each combination of --block, --depth and --read. With several URLs,
@@ -44,7 +46,7 @@ that it reads, and reads the whole region at the end. --state records which writ
 acknowledged, so that a later run can prove that nothing was lost in between. --check
 verifies the disk against that record without writing. The exit status is 6 if any data
 is lost, torn or misplaced, or if the disk returns data that was never written.`,
-	flags: []cli.Flag{
+	flags: nodeFlags(
 		&cli.StringFlag{Name: "block", Usage: "`SIZES` of one command, separated by commas", Value: "4KiB"},
 		&cli.StringFlag{Name: "depth", Usage: "commands in flight in each session: `NUMBERS` separated by commas", Value: "32"},
 		&cli.StringFlag{Name: "read", Usage: "`PERCENTAGES` of reads, separated by commas", Value: "70"},
@@ -57,7 +59,7 @@ is lost, torn or misplaced, or if the disk returns data that was never written.`
 		&cli.IntFlag{Name: "rounds", Usage: "repeat all jobs on all disks `N` times", Value: 1},
 		&cli.StringFlag{Name: "offset", Usage: "skip the first `SIZE` of the disk", Value: "0"},
 		&cli.StringFlag{Name: "length", Usage: "use only `SIZE` after the offset", DefaultText: "to the end of the disk", Value: "0"},
-		&cli.BoolFlag{Name: "overwrite", Usage: "write even to disks that contain file systems, partitions or other known data"},
+		&cli.BoolFlag{Name: "overwrite", Usage: "write even to disks that hold data, or that hosts are logged in to"},
 		&cli.BoolFlag{Name: "fill", Usage: "write the whole region once before the first job"},
 		&cli.BoolFlag{Name: "verify", Usage: "write data that can be verified, and check the data that is read"},
 		&cli.StringFlag{Name: "state", Usage: "record acknowledged writes in `FILE`, continuing any earlier record (implies --verify)"},
@@ -74,8 +76,7 @@ is lost, torn or misplaced, or if the disk returns data that was never written.`
 		&cli.StringFlag{Name: "pids", Usage: "measure the CPU time of these `PIDS`, one for each URL, separated by commas"},
 		&cli.BoolFlag{Name: "progress", Usage: "print a progress line even if standard error is not a terminal"},
 		&cli.BoolFlag{Name: "quiet", Usage: "print no progress line"},
-		jsonFlag,
-	},
+	),
 	run: runBench,
 }
 
@@ -86,6 +87,11 @@ func runBench(c *call) error {
 	}
 	ctx, cancel := c.untilSignal()
 	defer cancel()
+	if conf.Writes() && !conf.Overwrite {
+		if err := checkNoHosts(ctx, c.client(), conf.URLs); err != nil {
+			return err
+		}
+	}
 	r, failed := load.Run(ctx, conf)
 	if failed == nil || len(r.Disks) > 0 { // print the results up to the failure
 		if err := c.result(r, func(w io.Writer) { r.WriteTable(w) }); err != nil {
@@ -109,12 +115,47 @@ func runBench(c *call) error {
 	return nil
 }
 
+const adviceOverwrite = "check that this is the right disk; --overwrite writes to it anyway, and --read 100 only reads"
+
+// checkNoHosts refuses disks that an initiator is logged in to, other than petal's own. iSCSI does not reveal that, so it can check only
+// the disks that a node knows and shows.
+func checkNoHosts(ctx context.Context, node *api.Client, urls []string) error {
+	for _, text := range urls {
+		u, _ := initiator.ParseURL(text) // benchConfig has checked it
+		for _, target := range targetsOfDiskAt(ctx, node, u) {
+			logins, err := node.Logins(ctx, target)
+			if err != nil {
+				return err
+			}
+			if at := slices.IndexFunc(logins, func(l api.Login) bool { return l.Initiator != initiator.DefaultName }); at >= 0 {
+				return &api.Error{Kind: api.InUse, Advice: adviceOverwrite,
+					Message: fmt.Sprintf("%s is logged in to %s, which this run would overwrite", logins[at].Initiator, u)}
+			}
+		}
+	}
+	return nil
+}
+
+// targetsOfDiskAt returns all targets that export the disk at a URL, or nil if the node does not tell.
+func targetsOfDiskAt(ctx context.Context, node *api.Client, u initiator.URL) (targets []string) {
+	t, _ := node.Target(ctx, u.Target)
+	at := slices.IndexFunc(t.LUNs, func(l api.LUN) bool { return uint64(l.Number) == u.LUN })
+	if at < 0 {
+		return nil
+	}
+	d, _ := node.Disk(ctx, t.LUNs[at].Disk)
+	for _, e := range d.Exports {
+		targets = append(targets, e.Target)
+	}
+	return targets
+}
+
 func benchError(ctx context.Context, conf load.Config, err error) error {
 	if _, bad := errors.AsType[load.ConfigError](err); bad {
 		return config.Usage("petal debug bench: "+strings.TrimPrefix(err.Error(), "load: "), helpHint("petal debug bench"))
 	}
 	if holds, ok := errors.AsType[load.HoldsDataError](err); ok {
-		return config.WithHint(holds, "check that this is the right disk; --overwrite writes to it anyway, and --read 100 only reads")
+		return config.WithHint(holds, adviceOverwrite)
 	}
 	if refused, ok := errors.AsType[*initiator.LoginError](err); ok {
 		return config.WithHint(err, loginHint(refused.Status, cmp.Or(conf.Options.Name, initiator.DefaultName)))

@@ -19,7 +19,8 @@ import (
 func (d *demo) idleAndBusy(what string, measure func(begin func()) float64, options ...string) {
 	idle := measure(func() {})
 	var out bytes.Buffer
-	cmd := command(d.t, binary, append([]string{"bench", d.url, "--depth", "8", "--time", "1s", "--rounds", "1000", "--progress", "--json"}, options...)...)
+	cmd := command(d.t, binary, append([]string{"bench", d.url, "--depth", "8", "--time", "1s", "--rounds", "1000", "--progress", "--json",
+		"--overwrite"}, options...)...)
 	progress, ended := newProgress(), make(chan struct{})
 	cmd.Stdout, cmd.Stderr = &out, progress
 	busy := measure(func() {

@@ -129,7 +129,8 @@ func startLoad(t testing.TB, url string, args ...string) *background {
 // loadAtOnce is like startLoad, for targets with an access list.
 func loadAtOnce(t testing.TB, url string, args ...string) *background {
 	t.Helper()
-	all := append([]string{"bench", url, "--depth", "4", "--read", "50", "--time", "2h", "--progress", "--json", "--verify", "--reconnect", "60s"}, args...)
+	all := append([]string{"bench", url, "--depth", "4", "--read", "50", "--time", "2h", "--progress", "--json", "--verify", "--reconnect", "60s",
+		"--overwrite"}, args...)
 	l := &background{t: t, cmd: command(t, binary, all...), progress: newProgress(), ended: make(chan struct{})}
 	l.cmd.Stdout, l.cmd.Stderr = &l.stdout, l.progress
 	if err := l.cmd.Start(); err != nil {

@@ -332,6 +332,7 @@ func (d *demo) petal(args ...string) outcome {
 	switch args[0] {
 	case "bench":
 		awaitLogin(d.t, args[1])
+		args = append(slices.Clip(args), "--overwrite") // the test may have written to the disk, or damaged it
 	case "demo":
 	default:
 		args = append(args, "--admin", filepath.Join(d.dir, "n1", "admin.sock"))

@@ -145,7 +145,7 @@ func (d *demo) startLoad(n int, args ...string) (stdout *bytes.Buffer, ended <-c
 func (d *demo) startBench(args ...string) (stdout *bytes.Buffer, progress *progressWriter, ended <-chan struct{}) {
 	d.t.Helper()
 	awaitLogin(d.t, d.url)
-	cmd := command(d.t, binary, append([]string{"bench", d.url, "--progress"}, args...)...)
+	cmd := command(d.t, binary, append([]string{"bench", d.url, "--progress", "--overwrite"}, args...)...)
 	done := make(chan struct{})
 	progress = newProgress()
 	stdout = &bytes.Buffer{}

@@ -71,8 +71,8 @@ type Config struct {
 	// allocated space. A run that continues from a VerifyState first checks the existing data.
 	Fill bool
 	// Overwrite allows writing to disks that hold data. Without it, Run first looks on each disk for a
-	// partition table or the signature of a file system or similar. If it finds one, even outside the region,
-	// it returns a HoldsDataError and writes nothing.
+	// signature, such as that of a file system, and samples it for data that no run has written. If it finds
+	// either, even outside the region, it returns a HoldsDataError and writes nothing.
 	Overwrite bool
 	// Prime reads the whole region sequentially before the first job (and after Fill), to warm the targets'
 	// caches.
@@ -171,8 +171,8 @@ func (c Config) withDefaults() (Config, error) {
 	return c, nil
 }
 
-// writes reports whether the run changes the disks.
-func (c *Config) writes() bool {
+// Writes reports whether the run changes the disks.
+func (c *Config) Writes() bool {
 	return !c.CheckOnly && (c.Fill || slices.ContainsFunc(c.Jobs, func(j Job) bool { return j.ReadPercent < 100 }))
 }
 

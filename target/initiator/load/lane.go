@@ -100,6 +100,7 @@ func (l *lane) start(p *phase, index, of, depth, blockSize int) error {
 		for i := 0; i+8 <= blockSize; i += 8 {
 			binary.LittleEndian.PutUint64(sl.out[i:], l.rng.Uint64())
 		}
+		markSectors(sl.out)
 		sl.task.Done = sl.done
 		p.active.Add(1)
 		l.next(sl)

@@ -179,32 +179,9 @@ func (e *ends) zfs() bool {
 func readEnds(ctx context.Context, d *initiator.Disk) (*ends, error) {
 	block := int64(d.Capacity.BlockLength)
 	e := &ends{size: int64(min(d.Capacity.Blocks, 1<<62/uint64(block))) * block}
-	read := func(from, to int64) ([]byte, error) {
-		const step = 256 << 10
-		from -= from % block
-		data := make([]byte, to-from)
-		for at := int64(0); at < int64(len(data)); at += step {
-			if err := d.Read(ctx, uint64((from+at)/block), data[at:min(at+step, int64(len(data)))]); err != nil {
-				return nil, fmt.Errorf("load: looking for data on the disk: %w", err)
-			}
-		}
-		return data, nil
-	}
 	var err error
-	if e.head, err = read(0, min(e.size, (headBytes+block-1)/block*block)); err == nil {
-		e.tail, err = read(max(0, e.size-tailBytes), e.size)
+	if e.head, err = readRange(ctx, d, 0, min(e.size, (headBytes+block-1)/block*block)); err == nil {
+		e.tail, err = readRange(ctx, d, max(0, e.size-tailBytes), e.size)
 	}
 	return e, err
-}
-
-// empty returns a HoldsDataError if the disk has a signature.
-func (s *subject) empty(ctx context.Context, d *initiator.Disk) error {
-	e, err := readEnds(ctx, d)
-	if err != nil {
-		return err
-	}
-	if what := e.holds(); what != "" {
-		return HoldsDataError{s.url.String(), what}
-	}
-	return nil
 }

@@ -78,6 +78,28 @@ func TestDataIsNotOverwritten(t *testing.T) {
 	}
 }
 
+// TestUnknownDataIsNotOverwritten checks that one sector without a signature protects a thin disk, wherever it is, and that the
+// data of earlier runs does not.
+func TestUnknownDataIsNotOverwritten(t *testing.T) {
+	testenv.PastLoss(t)
+	const size = 16 << 20
+	for _, offset := range []uint64{0, 5<<20 + 4608, size - 512} {
+		disk := &liar{MemoryDisk: lun.NewMemoryDisk(size, 512)}
+		putBack(t, disk.MemoryDisk, offset, bytes.Repeat([]byte("secrets!"), 64))
+		_, url := serve(t, disk)
+		c := Config{URLs: []string{url}, Jobs: []Job{{}}, Time: time.Millisecond, Fill: true}
+		if _, err := Run(t.Context(), c); !errors.As(err, new(HoldsDataError)) || disk.written() != 0 {
+			t.Errorf("data at %d: %d writes, %v", offset, disk.written(), err)
+		}
+	}
+	_, url := serve(t, lun.NewMemoryDisk(size, 512))
+	for _, verify := range []bool{false, true, false} {
+		if _, err := Run(t.Context(), Config{URLs: []string{url}, Jobs: []Job{{}}, Time: time.Millisecond, Fill: true, Verify: verify}); err != nil {
+			t.Errorf("after an earlier run: %v", err)
+		}
+	}
+}
+
 // mark is what a tool leaves on a disk; the places are those that wipefs(8)
 // names for disks made with the tools themselves.
 type mark struct {

@@ -73,7 +73,7 @@ func open(ctx context.Context, c *Config, index int) (*subject, error) {
 	s.info.BlockSize, s.info.Bytes = d.Capacity.BlockLength, d.Capacity.Blocks*uint64(d.Capacity.BlockLength)
 	s.blockLength = uint64(d.Capacity.BlockLength)
 	s.physical = int(d.Capacity.BlockLength) << min(d.Capacity.PhysicalExp, 8)
-	if err := s.chooseRegion(); err != nil || c.Overwrite || !c.writes() {
+	if err := s.chooseRegion(); err != nil || c.Overwrite || !c.Writes() {
 		return s, err
 	}
 	return s, s.empty(ctx, d)
