@@ -78,6 +78,13 @@ func TestChartGroupSnapshots(t *testing.T) {
 	}
 }
 
+// TestChartNamesTheMachine checks that the node service does not depend on host names, which cloned machines may share.
+func TestChartNamesTheMachine(t *testing.T) {
+	if args := containerArgs(t, "node.yaml", "", nil)["driver"]; !slices.Contains(args, "--machine=$(MACHINE)") {
+		t.Errorf("the driver has the arguments %q", args)
+	}
+}
+
 // TestChartTimeouts checks that every sidecar gives the driver a minute to answer. With its default of one second,
 // the registrar exits on a machine that is busy starting pods.
 func TestChartTimeouts(t *testing.T) {

@@ -259,7 +259,9 @@ func (c *controller) ListVolumes(ctx context.Context, r *spec.ListVolumesRequest
 		hosts := map[string][]string{}
 		for _, t := range targets {
 			for _, l := range t.LUNs {
-				hosts[l.Disk] = append(hosts[l.Disk], hostsOf(t)...)
+				for _, initiator := range hostsOf(t) {
+					hosts[l.Disk] = append(hosts[l.Disk], nodeIDOf(initiator))
+				}
 			}
 		}
 		disks = slices.DeleteFunc(disks, func(d api.Disk) bool { return !c.owns(d.Name) })

@@ -29,7 +29,7 @@ func TestController(t *testing.T) {
 		prefix string
 		test   func(*testing.T, *petal, client)
 	}{
-		{"health", testHealth},
+		{"health", testHealth}, {"clones", testClonedMachines},
 		{"access", testAccess}, {"modes", testModes}, {"foreign", testForeign}, {"class", testClass}, {"home", testHome}, {"outlive", testOutlive},
 		{"group", testGroup}, {"changes", testChanges}, {"cut", testCutShort}, {"policy", testPolicy}, {"token", testToken}, {"dead", testDeadNode},
 	} {
@@ -70,6 +70,51 @@ func testAccess(t *testing.T, p *petal, c client) {
 	}
 	shutOut("after it was unpublished", hostA, hostB)
 	c.delete(id)
+}
+
+// testClonedMachines moves a volume between two machines that share their initiator name, hostA. Petal 0.4 has published it to that name.
+func testClonedMachines(t *testing.T, p *petal, c client) {
+	first, second := machineID(t, "worker-1", hostA), machineID(t, "worker-2.example.com", hostA)
+	id, use := c.create("v", mib, "", nil), capability("", oneNode)
+	c.ok(c.publish(id, hostA, use))
+	c.refuses(codes.FailedPrecondition, hostA)(c.publish(id, second, use))
+	c.unpublish(id, machineID(t, "worker-3", hostB))
+	c.ok(p.login(t, id, hostA))
+	c.unpublish(id, first)
+
+	former := []string{hostA}
+	for _, move := range [][2]string{{first, second}, {second, first}} {
+		machine, other := move[0], move[1]
+		published, err := c.publish(id, machine, use)
+		check(t, err)
+		c.refuses(codes.FailedPrecondition, machine)(c.publish(id, other, use))
+		c.unpublish(id, other)
+		c.ok(p.login(t, id, published[initiatorKey]))
+		for _, name := range former {
+			if _, err := p.login(t, id, name); err == nil {
+				t.Errorf("%s logs in to the volume of %s", name, machine)
+			}
+		}
+		list, err := c.ListVolumes(t.Context(), &spec.ListVolumesRequest{})
+		if check(t, err); !slices.Equal(list.Entries[0].Status.PublishedNodeIds, []string{machine}) {
+			t.Errorf("the volume of %s is listed as %v", machine, list.Entries[0])
+		}
+		c.unpublish(id, machine)
+		former = append(former, published[initiatorKey])
+	}
+	c.delete(id)
+}
+
+// machineID returns the ID that the node service reports on a machine.
+func machineID(t *testing.T, name, ownInitiator string) string {
+	root := t.TempDir()
+	check(t, os.MkdirAll(root+"/etc/iscsi", 0o700))
+	check(t, os.WriteFile(root+"/etc/iscsi/initiatorname.iscsi", []byte("InitiatorName="+ownInitiator), 0o600))
+	n, err := newNode(Config{Machine: name, HostRoot: root, StateDir: root})
+	check(t, err)
+	info, err := n.NodeGetInfo(t.Context(), &spec.NodeGetInfoRequest{})
+	check(t, err)
+	return info.NodeId
 }
 
 // testModes checks that hosts share a volume as readers or as writers, and that the disk rejects writes from

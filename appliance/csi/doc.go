@@ -4,7 +4,7 @@
 // The controller keeps no state. It maps CSI objects to objects of petal's API:
 //
 //	volume             a disk with its own target; the disk's name is the volume ID (names.go)
-//	published nodes    the initiators in the target's access list; a node ID is an initiator name
+//	published nodes    the initiators in the target's access list; each is made from a node ID (machines.go)
 //	snapshot           a snapshot with the label "csi"; its ID is DISK@NAME
 //	group snapshot     snapshots taken together under one name; its ID is that name
 //	deleted volume     a disk renamed to ID.gone, kept as long as it has snapshots

@@ -39,6 +39,7 @@ type Config struct {
 	Topology  bool     // the node services are configured with sites
 
 	StateDir string // directory with a file (note) for each attached volume; must survive restarts
+	Machine  string // name of this machine in Kubernetes
 	HostRoot string // root directory of the machine, if the driver runs in a container
 	Site     string // site of this machine; may be empty
 }

@@ -33,10 +33,14 @@ type node struct {
 func newNode(conf Config) (*node, error) {
 	n := &node{host: host.Host{Root: conf.HostRoot}, notes: notes(conf.StateDir), site: conf.Site, log: conf.Log}
 	n.host.Warn = func(text string) { n.log.Warn("a volume has a problem", "problem", text) }
-	var err error
-	if n.id, err = n.host.InitiatorName(); err != nil {
+	if conf.Machine == "" {
+		return nil, errors.New("the node service needs --machine")
+	}
+	own, err := n.host.InitiatorName()
+	if err != nil {
 		return nil, err
 	}
+	n.id = nodeID(conf.Machine, own)
 	n.fs = filesystem.New()
 	return n, os.MkdirAll(conf.StateDir, 0o700)
 }
@@ -110,7 +114,8 @@ func (n *node) noteStaging(r *spec.NodeStageVolumeRequest) (note, error) {
 		return note{}, errNoVolume(r.VolumeId)
 	}
 	published := r.PublishContext
-	disk := host.Disk{Target: published[targetKey], WWID: published[wwidKey], Portals: portalsIn(published, host.IsLocal)}
+	disk := host.Disk{Target: published[targetKey], WWID: published[wwidKey], Portals: portalsIn(published, host.IsLocal),
+		Initiator: published[initiatorKey]}
 	if err := disk.Check(); err != nil {
 		return note{}, invalid("invalid publish context for volume %s: %v", r.VolumeId, err)
 	}

@@ -19,13 +19,14 @@ import (
 
 // Keys of the publish context, which the controller passes to the node service, and of the CHAP secrets.
 const (
-	targetKey   = "target"
-	wwidKey     = "wwid"
-	portalsKey  = "portals"  // separated by commas
-	othersKey   = "others"   // further portals, separated by commas; the machine also uses one that is its own
-	readOnlyKey = "readOnly" // "true": the machine must not write to the volume
-	userKey     = "user"
-	secretKey   = "secret"
+	targetKey    = "target"
+	wwidKey      = "wwid"
+	portalsKey   = "portals"   // separated by commas
+	othersKey    = "others"    // further portals, separated by commas; the machine also uses one that is its own
+	readOnlyKey  = "readOnly"  // "true": the machine must not write to the volume
+	initiatorKey = "initiator" // the name with which the machine logs in; if absent, its own
+	userKey      = "user"
+	secretKey    = "secret"
 )
 
 // nobody returns the name of an empty initiator group. The group stays in the access list of each volume's
@@ -35,7 +36,7 @@ func (c *controller) nobody() string { return c.prefix + "-nobody" }
 // makeNobody creates the empty group if it is missing. A new group needs a member, so makeNobody adds a
 // placeholder and then removes it.
 func (c *controller) makeNobody(ctx context.Context, petal *api.Client) error {
-	founder := []string{"iqn.2026-11.petal.csi:nobody"}
+	founder := []string{initiatorPrefix + "nobody"}
 	groups, err := petal.Groups(ctx)
 	if err != nil {
 		return err
@@ -66,9 +67,9 @@ func (c *controller) ControllerPublishVolume(ctx context.Context, r *spec.Contro
 	if err := cmp.Or(require("volume ID", r.VolumeId, "node ID", r.NodeId), badUse, badClass, checkSecrets(r.Secrets)); err != nil {
 		return nil, err
 	}
-	host := strings.ToLower(r.NodeId)
+	host := initiatorOf(r.NodeId)
 	if !isInitiator(host) {
-		return nil, status.Errorf(codes.NotFound, "node %q: the ID of a node is the name of its iSCSI initiator", r.NodeId)
+		return nil, status.Errorf(codes.NotFound, "node %q: this is not an ID that the driver gives to a machine", r.NodeId)
 	}
 	u.readOnly = u.readOnly || r.Readonly
 	return ask(ctx, c.cluster, func(petal *api.Client) (*spec.ControllerPublishVolumeResponse, error) {
@@ -89,7 +90,7 @@ func (c *controller) ControllerPublishVolume(ctx context.Context, r *spec.Contro
 		}
 		portals, others, err := choosePortals(nodes, want, d)
 		published := map[string]string{targetKey: share.Target, wwidKey: share.WWID, portalsKey: strings.Join(portals, ","),
-			readOnlyKey: strconv.FormatBool(u.readOnly)}
+			readOnlyKey: strconv.FormatBool(u.readOnly), initiatorKey: host}
 		if d.Follows() && len(others) > 0 { // only the machine knows whether it is a node, and so a future home
 			published[othersKey] = strings.Join(others, ",")
 		}
@@ -172,7 +173,7 @@ func (c *controller) ControllerUnpublishVolume(ctx context.Context, r *spec.Cont
 	if err := require("volume ID", r.VolumeId); err != nil {
 		return nil, err
 	}
-	leaves := func(host string) bool { return r.NodeId == "" || host == strings.ToLower(r.NodeId) }
+	leaves := func(host string) bool { return r.NodeId == "" || logsInAs(r.NodeId, host) }
 	return &spec.ControllerUnpublishVolumeResponse{}, perform(ctx, c.cluster, func(petal *api.Client) error {
 		d, err := c.disk(ctx, petal, r.VolumeId)
 		if err != nil || len(d.Exports) == 0 {

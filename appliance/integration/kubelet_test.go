@@ -88,7 +88,7 @@ func (k kubeletTest) install(t *testing.T) {
   csi.storage.k8s.io/controller-publish-secret-name: petal-chap, csi.storage.k8s.io/controller-publish-secret-namespace: petal,
   csi.storage.k8s.io/node-stage-secret-name: petal-chap, csi.storage.k8s.io/node-stage-secret-namespace: petal}}`)
 	k.kubectl(t, "--namespace=petal", "rollout", "status", "deployment/petal-csi-controller")
-	k.wait(t, "csinode/machine1", "jsonpath={.spec.drivers[0].nodeID}="+k.machine.name)
+	k.wait(t, "csinode/machine1", "jsonpath={.spec.drivers[0].name}=csi.petal")
 }
 
 // volumes checks that the volumes are what their classes and the pod have asked for.
@@ -168,13 +168,13 @@ func (k kubeletTest) driverRestart(t *testing.T) {
 // deadMachine cuts the power of a second machine, and follows docs/kubernetes.md to move its pod to the first.
 func (k kubeletTest) deadMachine(t *testing.T) {
 	second := k.startMachine(t, 2, "busybox", "driver", "registrar")
-	k.wait(t, "csinode/machine2", "jsonpath={.spec.drivers[0].nodeID}="+second.name)
+	k.wait(t, "csinode/machine2", "jsonpath={.spec.drivers[0].name}=csi.petal")
 	mover := &kubeApp{k: k.kubernetes, name: "mover", volumes: []kubeVolume{ext4Volume, rawVolume}}
 	k.kubectl(t, "cordon", "machine1")
 	mover.start(t, false)
 	k.kubectl(t, "uncordon", "machine1")
 	mover.write(t)
-	k.admitsOnly(t, mover, second)
+	k.admitsOnly(t, mover, "machine2")
 
 	second.kill()
 	k.wait(t, "node/machine2", "condition=Ready=Unknown")
@@ -182,7 +182,7 @@ func (k kubeletTest) deadMachine(t *testing.T) {
 	k.await(t, "the pod runs on machine1", func() bool {
 		return k.try(t, "get", mover.pod(), "--output=jsonpath={.spec.nodeName} {.status.phase}").stdout == "machine1 Running"
 	})
-	k.admitsOnly(t, mover, k.machine)
+	k.admitsOnly(t, mover, "machine1")
 	mover.verify(t)
 	mover.write(t)
 	mover.verify(t)
@@ -191,8 +191,9 @@ func (k kubeletTest) deadMachine(t *testing.T) {
 }
 
 // admitsOnly checks that petal lets one machine, and no other, use the volumes of an application.
-func (k kubeletTest) admitsOnly(t *testing.T, a *kubeApp, machine *guest) {
+func (k kubeletTest) admitsOnly(t *testing.T, a *kubeApp, machine string) {
 	t.Helper()
+	initiator := "iqn.2026-11.petal.csi:" + k.try(t, "get", "csinode/"+machine, "--output=jsonpath={.spec.drivers[0].nodeID}").stdout
 	petal := k.cluster.client()
 	if err := petal.Sync(t.Context()); err != nil {
 		t.Fatal(err)
@@ -203,7 +204,7 @@ func (k kubeletTest) admitsOnly(t *testing.T, a *kubeApp, machine *guest) {
 			t.Fatalf("the disk of %s has the exports %v (%v)", a.claim(v), disk.Exports, err)
 		}
 		target, err := petal.Target(t.Context(), disk.Exports[0].Target)
-		if want := []string{machine.name, "k8s-nobody"}; err != nil || !slices.Equal(slices.Sorted(slices.Values(target.Initiators)), want) {
+		if want := []string{initiator, "k8s-nobody"}; err != nil || !slices.Equal(slices.Sorted(slices.Values(target.Initiators)), want) {
 			t.Errorf("the target of %s admits %v instead of %v (%v)", a.claim(v), target.Initiators, want, err)
 		}
 	}

@@ -11,7 +11,9 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
+	"unicode"
 )
 
 // Disk describes how to reach a disk.
@@ -21,6 +23,8 @@ type Disk struct {
 	Portals []string `json:"portals"` // ADDRESS:PORT
 	// LUN may be nil if the disk is the only one of its target. If it is set, the other LUNs get no devices.
 	LUN *uint16 `json:"lun,omitempty"`
+	// Initiator is the name with which the machine logs in to the target, if that is not its own.
+	Initiator string `json:"initiator,omitempty"`
 }
 
 var (
@@ -36,6 +40,8 @@ func (d Disk) Check() error {
 		return fmt.Errorf("%q is not the name of a target", d.Target)
 	case !validWWID.MatchString(d.WWID):
 		return fmt.Errorf("%q is not a WWID", d.WWID)
+	case strings.ContainsFunc(d.Initiator, unicode.IsControl):
+		return fmt.Errorf("%q is not the name of an initiator", d.Initiator)
 	case len(d.Portals) == 0:
 		return errors.New("it has no portals")
 	}

@@ -136,8 +136,8 @@ func (h Host) StoredAccount(d Disk, user string) (a Account, found bool) {
 // writeRecords makes sure that each of the portals has a record, and stores the account in all records of the
 // target. It returns their number.
 //
-// New records do not log in at boot, and do not retry a login to an unresponsive portal. If the parameter all is
-// true, the existing records get these settings too.
+// New records do not log in at boot, and do not retry a login to an unresponsive portal. They name d.Initiator, if
+// that is set. If the parameter all is true, the existing records get these settings too.
 func (h Host) writeRecords(d Disk, portals []string, account Account, all bool) (int, error) {
 	if strings.ContainsAny(account.User+account.Secret+account.MutualUser+account.MutualSecret, "\r\n\x00") {
 		return 0, errors.New("the CHAP account contains a line break")
@@ -165,6 +165,9 @@ func (h Host) writeRecords(d Disk, portals []string, account Account, all bool) 
 		if i < len(fresh) || all {
 			r.set("node.startup", "manual", "node.conn[0].startup", "manual", "node.session.initial_login_retry_max", "1",
 				"node.session.nr_sessions", "1", "node.session.scan", scan)
+			if d.Initiator != "" {
+				r.set("iface.initiatorname", d.Initiator)
+			}
 		} else if r.account() == account && !r.keepReconnecting() {
 			continue
 		}

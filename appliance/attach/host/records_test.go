@@ -9,7 +9,7 @@ import (
 
 // TestRecords checks that a record which a discovery has left keeps its account and its other settings.
 func TestRecords(t *testing.T) {
-	h, d := Host{Root: t.TempDir()}, Disk{Target: "iqn.2026-11.petal:a", WWID: "6", LUN: new(uint16)}
+	h, d := Host{Root: t.TempDir()}, Disk{Target: "iqn.2026-11.petal:a", WWID: "6", LUN: new(uint16), Initiator: "iqn.2026-11.example:other"}
 	file := h.Root + "/var/lib/iscsi/nodes/" + d.Target + "/2001:db8::1,3260,1/default"
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		t.Fatal(err)
@@ -31,6 +31,9 @@ node.conn[0].port = 3260
 	r := h.records(d.Target)[0]
 	if r.get("node.startup") != "manual" || r.get("node.session.scan") != "manual" || r.get("node.session.queue_depth") != "64" {
 		t.Errorf("the record is now %q", r.lines)
+	}
+	if got := r.get("iface.initiatorname"); got != d.Initiator {
+		t.Errorf("the record logs in as %q", got)
 	}
 	if a, _ := h.StoredAccount(Disk{Target: "iqn.2026-11.petal:b"}, "web"); a != (Account{User: "web", Secret: "a = b # c"}) {
 		t.Errorf("the stored account is %+v", a)

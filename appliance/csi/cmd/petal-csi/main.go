@@ -28,6 +28,8 @@ func main() {
 	flag.StringVar(&conf.Prefix, "prefix", "k8s", "controller: prefix of the names of its disks")
 	flag.BoolVar(&conf.Topology, "topology", false, "controller: enable CSI topology; set this if the node services run with --site")
 	flag.StringVar(&conf.StateDir, "state", "", "run the node service, which records attached volumes in this `directory`")
+	hostname, _ := os.Hostname() // without one, the node service asks for the flag
+	flag.StringVar(&conf.Machine, "machine", hostname, "node service: the `name` of this machine in Kubernetes")
 	flag.StringVar(&conf.HostRoot, "host-root", "", "node service: the machine's root `directory`, if this is a container")
 	flag.StringVar(&conf.Site, "site", "", "node service: the site of this machine")
 	onlyVersion := flag.Bool("version", false, "print the version")

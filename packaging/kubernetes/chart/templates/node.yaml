@@ -37,6 +37,9 @@ spec:
             - --state=/csi/volumes
             - --host-root=/proc/1/root
             - --site={{ $site }}
+            - --machine=$(MACHINE)
+          env:
+            - {name: MACHINE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
           securityContext: {privileged: true}
           resources:
             requests: {cpu: 10m, memory: 32Mi}
