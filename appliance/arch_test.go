@@ -140,7 +140,7 @@ appliance/telemetry       > cluster, cluster/job, cluster/meta, cluster/query, p
                           > appliance/export, appliance/health, appliance/apierr, appliance/audit, appliance/history, appliance/bounded
 appliance/transfer        > cluster, cluster/job, cluster/meta, cluster/volume, placement, appliance/api, appliance/apierr, appliance/health
                           > appliance/stream, appliance/backup, cluster/meta/metapb, cluster/query, cluster/waits/cause
-                          > appliance/rebuild, cluster/badsector, cluster/grant
+                          > appliance/rebuild, cluster/badsector, cluster/grant, cluster/mounts
 appliance/admin           > cluster, cluster/job, cluster/meta, cluster/meta/metapb, cluster/query, cluster/snapshot, cluster/times, placement, target
                           > appliance/people
                           > target/lun, appliance/api, appliance/api/server, appliance/apierr, appliance/config, appliance/export, appliance/health
@@ -153,7 +153,8 @@ appliance                 > cluster, cluster/meta, target, appliance/admin, appl
                           > appliance/export, appliance/keypair, appliance/logging, appliance/offline, appliance/telemetry, appliance/transfer
                           > appliance/web, cluster/loop, cluster/atomicfile, appliance/bounded
 appliance/setup           > appliance/drive, appliance/api, appliance/config, appliance/offline, cluster/credential, appliance/bounded, cluster/atomicfile
-appliance/demo            > appliance/api, appliance/config, target/initiator
+                          > cluster/mounts
+appliance/demo            > appliance/api, appliance/config, target/initiator, cluster/mounts
 appliance/attach/host     > target/scsi, cluster/atomicfile, journal/vfs
 appliance/attach          > appliance/attach/host, appliance/api, appliance/config, cluster/atomicfile
 appliance/cli             > appliance/doctor, appliance/setup, appliance/demo, cluster/meta, target/initiator, target/initiator/load, target/iscsi

@@ -259,7 +259,9 @@ func (c *controller) ListVolumes(ctx context.Context, r *spec.ListVolumesRequest
 		hosts := map[string][]string{}
 		for _, t := range targets {
 			for _, l := range t.LUNs {
-				hosts[l.Disk] = append(hosts[l.Disk], hostsOf(t)...)
+				for _, initiator := range hostsOf(t) {
+					hosts[l.Disk] = append(hosts[l.Disk], nodeIDOf(initiator))
+				}
 			}
 		}
 		disks = slices.DeleteFunc(disks, func(d api.Disk) bool { return !c.owns(d.Name) })
@@ -297,7 +299,7 @@ func (c *controller) GetCapacity(ctx context.Context, r *spec.GetCapacityRequest
 func available(capacities []api.Capacity, scheme string) uint64 {
 	var figures []uint64
 	for _, x := range capacities {
-		if scheme == "" && (x.Scheme == "stripe" || x.Scheme == "mirror") || scheme != "" && (class{scheme: scheme}).allows(x.Scheme) {
+		if scheme == "" && (x.Default || x.Scheme == "stripe" || x.Scheme == "mirror") || scheme != "" && (class{scheme: scheme}).allows(x.Scheme) {
 			figures = append(figures, x.Available)
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/config"
 	"petal/appliance/offline"
+	"petal/cluster/mounts"
 	"petal/cluster/phrase"
 )
 
@@ -121,6 +122,7 @@ func (m *Machine) inspect(ctx context.Context, o *Options) (*facts, error) {
 				f.entries = append(f.entries, n.Name())
 			}
 		}
+		f.inMemory = mounts.CheckDurable(m.root + o.Dir)
 		above := filepath.Dir(o.Dir)
 		for above != "/" && !m.exists(above) {
 			above = filepath.Dir(above)
@@ -178,24 +180,6 @@ func (m *Machine) oneDevice(ctx context.Context, name string) (*device, error) {
 	only := []device{*found}
 	m.readSignatures(ctx, only)
 	return &only[0], nil
-}
-
-// readSignatures fills in the signatures of devices. An unreadable device is treated as not empty.
-func (m *Machine) readSignatures(ctx context.Context, all []device) {
-	for i := range all {
-		d := &all[i]
-		if d.bytes() == 0 || d.Type == "rom" {
-			continue
-		}
-		text, err := m.run(ctx, "", "wipefs", "--no-act", "--json", d.Path)
-		if err == nil {
-			d.signatures, err = parseSignatures(text)
-		}
-		if err != nil {
-			d.signatures = []signature{{Type: "something unreadable"}}
-		}
-		m.readSignatures(ctx, d.Children)
-	}
 }
 
 // apply runs the steps, and calls progress before each one. If a step fails after the node was stopped, apply
