@@ -64,7 +64,7 @@ func callerOf(t logins.Access, known bool, authority [32]byte, now time.Time) (a
 	case t.Authority != authority:
 		why = fmt.Sprintf("token %s is no longer valid, because a node was removed after the token was created", t.Name)
 	default:
-		return api.Caller{Name: "token " + t.Name, Role: api.Role(t.Role), Access: t.Name, Prefix: t.Prefix}, nil
+		return api.Caller{Name: "token " + t.Name, Role: api.Role(t.Role), Access: t.Name, Prefix: t.Prefix, Host: t.Host}, nil
 	}
 	return api.Caller{}, &api.Error{Kind: api.Unauthorized, Message: why, Advice: "run `petal auth token create` on a node to get a new token"}
 }

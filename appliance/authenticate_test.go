@@ -23,8 +23,8 @@ import (
 func TestCallerOf(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	authority := [32]byte{1}
-	token := logins.Access{Name: "ci", Role: "viewer", Authority: authority, Expires: now.Add(time.Second)}
-	if who, err := callerOf(token, true, authority, now); err != nil || who != (api.Caller{Name: "token ci", Role: api.Viewer, Access: "ci"}) {
+	token := logins.Access{Name: "ci", Role: "viewer", Host: "web1", Authority: authority, Expires: now.Add(time.Second)}
+	if who, err := callerOf(token, true, authority, now); err != nil || who != (api.Caller{Name: "token ci", Role: api.Viewer, Access: "ci", Host: "web1"}) {
 		t.Errorf("%+v, %v", who, err)
 	}
 	for _, x := range []struct {

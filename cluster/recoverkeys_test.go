@@ -41,7 +41,7 @@ func TestRecoverKeys(t *testing.T) {
 			must(n.SetReplication(ctx, plans.Replication{Disks: []meta.ID{d.ID}, Names: []string{"data"}, To: []string{"127.0.0.1:1"}, Keep: 1}, token))
 			store := &plans.BackupStore{Name: "s", URL: "/b", Recipients: []string{"age1"}, Secrets: n.Trust.EncryptStoreSecrets([]byte(token))}
 			must(n.Submit(ctx, store.Command(nil)))
-			access, _, err := n.Trust.CreateAccess(ctx, logins.Access{Name: "alice", Role: "admin"}, 0)
+			access, _, err := n.Trust.CreateAccess(ctx, logins.Access{Name: "alice", Role: "admin"})
 			must(err)
 			must(n.Close(ctx))
 
@@ -78,7 +78,7 @@ func TestRecoverKeys(t *testing.T) {
 			if left := len(n.State().Access()) > 0; left == want.Authority {
 				t.Errorf("the access token is left: %t", left)
 			}
-			_, _, err = n.Trust.CreateAccess(ctx, logins.Access{Name: "bob", Role: "admin"}, 0) // needs a usable authority
+			_, _, err = n.Trust.CreateAccess(ctx, logins.Access{Name: "bob", Role: "admin"}) // needs a usable authority
 			must(err)
 		})
 	}

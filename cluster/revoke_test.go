@@ -28,7 +28,7 @@ func revoke(t *testing.T, n *Node) {
 			t.Fatal(err)
 		}
 	}
-	_, pinned, err := n.Trust.CreateAccess(ctx, logins.Access{Name: "ci", Role: "admin"}, 0)
+	_, pinned, err := n.Trust.CreateAccess(ctx, logins.Access{Name: "ci", Role: "admin"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -98,7 +98,7 @@ func TestRevoke(t *testing.T) {
 	testenv.CI(t)
 	c := newTestCluster(t, 5)
 	ctx, one := t.Context(), c.nodes[0]
-	_, pinned, err := one.Trust.CreateAccess(ctx, logins.Access{Name: "old", Role: "viewer"}, 0)
+	_, pinned, err := one.Trust.CreateAccess(ctx, logins.Access{Name: "old", Role: "viewer"})
 	if err != nil {
 		t.Fatal(err)
 	}

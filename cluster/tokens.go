@@ -20,11 +20,10 @@ import (
 
 // CreateAccess creates a token for administering the cluster at any node. The result "secret" authenticates the holder
 // of the token; the cluster stores only a hash of the secret. The result "authority" is the fingerprint by which the
-// client recognizes the cluster. The argument a supplies the name, the role and the limits. With a ttl of 0 the token
-// does not expire.
+// client recognizes the cluster. The argument a supplies the name, the role, the limits, the maker and the expiry.
 //
 // The token stays valid when a node is removed, provided that all members support change.LastingTokens.
-func (x *Trust) CreateAccess(ctx context.Context, a logins.Access, ttl time.Duration) (secret, authority [32]byte, err error) {
+func (x *Trust) CreateAccess(ctx context.Context, a logins.Access) (secret, authority [32]byte, err error) {
 	x.awaitAuthority(ctx)
 	if _, err := x.ensureAuthority(ctx); err != nil {
 		return secret, authority, err
@@ -32,9 +31,6 @@ func (x *Trust) CreateAccess(ctx context.Context, a logins.Access, ttl time.Dura
 	rand.Read(secret[:]) // never fails
 	authority = x.Authority()
 	a.Hash, a.Authority = sha256.Sum256(secret[:]), authority
-	if ttl != 0 {
-		a.Expires = x.env.Wall().Add(ttl)
-	}
 	return secret, authority, x.Submit(ctx, a.Command())
 }
 

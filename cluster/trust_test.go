@@ -60,7 +60,7 @@ func TestRemovedNodeKnowsNothing(t *testing.T) {
 		}
 		return sha256.Sum256(cert.Certificate[1])
 	}
-	_, believed, err := one.Trust.CreateAccess(ctx, logins.Access{Name: "ci", Role: "viewer"}, 0)
+	_, believed, err := one.Trust.CreateAccess(ctx, logins.Access{Name: "ci", Role: "viewer"})
 	if err != nil || believed != shown() || believed != one.Trust.Authority() {
 		t.Errorf("a remote client does not trust another node: %v", err)
 	}

@@ -27,17 +27,18 @@ const maxAccessLife = 100 * 365 * 24 * time.Hour
 // defaultKeepFor gives an administrator a week to notice that a sender has replaced a replica's snapshots.
 const defaultKeepFor = 7 * 24 * time.Hour
 
-func (a tokens) AccessTokens(context.Context) ([]api.Access, error) {
+func (a tokens) AccessTokens(ctx context.Context) ([]api.Access, error) {
 	out := []api.Access{}
 	for _, t := range a.node.State().Access() {
-		out = append(out, a.describeAccess(t))
+		out = append(out, a.describeAccess(ctx, t))
 	}
 	return out, nil
 }
 
-func (a tokens) describeAccess(t logins.Access) api.Access {
+func (a tokens) describeAccess(ctx context.Context, t logins.Access) api.Access {
 	out := api.Access{Name: t.Name, Role: api.Role(t.Role), Created: t.Created, State: "good",
-		AccessLimits: api.AccessLimits{Prefix: t.Prefix, Quota: t.Quota, KeepFor: uint64(t.KeepFor / time.Second), FollowRules: t.FollowRules}}
+		Maker:        server.CallerFor(server.CallerOf(ctx).Role, string(t.Maker)),
+		AccessLimits: api.AccessLimits{Host: t.Host, Prefix: t.Prefix, Quota: t.Quota, KeepFor: uint64(t.KeepFor / time.Second), FollowRules: t.FollowRules}}
 	if t.Prefix != "" || t.Role == logins.ReplicaRole {
 		out.Used = a.node.State().QuotaUsed(t)
 	}
@@ -59,12 +60,24 @@ func (a tokens) CreateAccess(ctx context.Context, n api.NewAccess) (api.Access, 
 		return api.Access{}, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("an access token cannot be valid for %d seconds", n.Seconds),
 			Advice: "omit the lifetime to create a token that is valid until it is removed"}
 	}
-	token := logins.Access{Name: n.Name, Role: string(n.Role), Prefix: n.Prefix, Quota: n.Quota, FollowRules: n.FollowRules,
+	token := logins.Access{Name: n.Name, Role: string(n.Role), Host: targetName(n.Host), Prefix: n.Prefix, Quota: n.Quota, FollowRules: n.FollowRules,
 		KeepFor: time.Duration(min(n.KeepFor, uint64(maxAccessLife/time.Second))) * time.Second}
 	if n.Role == api.Replica {
 		token.KeepFor = cmp.Or(token.KeepFor, defaultKeepFor)
 	}
-	secret, authority, err := a.node.Trust.CreateAccess(ctx, token, time.Duration(n.Seconds)*time.Second)
+	if n.Host != "" && token.Host == "" { // white space must not create a wide token
+		return api.Access{}, apierr.NotFound("host", n.Host, "petal host list")
+	}
+	if n.Seconds != 0 {
+		token.Expires = a.node.Now().Add(time.Duration(n.Seconds) * time.Second)
+	}
+	if err := a.checkNotOutlived(ctx, token); err != nil {
+		return api.Access{}, err
+	}
+	if a.node.State().Supports(change.TokenMakers) {
+		token.Maker = logins.MakerOf(server.CallerOf(ctx).Name)
+	}
+	secret, authority, err := a.node.Trust.CreateAccess(ctx, token)
 	if err := a.publish(ctx, err); err != nil {
 		return api.Access{}, err
 	}
@@ -99,7 +112,7 @@ func (a tokens) changedAccess(ctx context.Context, name string) (api.Access, err
 	if !found { // removed concurrently
 		return api.Access{}, apierr.NotFound("access token", name, "petal auth token list")
 	}
-	out := a.describeAccess(t)
+	out := a.describeAccess(ctx, t)
 	if out.Quota != 0 && out.Used > out.Quota {
 		api.Warn(ctx, fmt.Sprintf("the disks of token %s already have a total size of %s, which is more than its quota; "+
 			"they keep working, but none can be added or enlarged", name, phrase.Size(out.Used)))
@@ -110,16 +123,16 @@ func (a tokens) changedAccess(ctx context.Context, name string) (api.Access, err
 // ownAccess describes the token of the caller. It returns nil if the caller has no token.
 func (a tokens) ownAccess(ctx context.Context) *api.Access {
 	if t, found := a.node.State().AccessNamed(server.CallerOf(ctx).Access); found {
-		return new(a.describeAccess(t))
+		return new(a.describeAccess(ctx, t))
 	}
 	return nil
 }
 
-// RemoveAccess removes an access token. On return, all nodes that have a quorum refuse the token, and within
+// RemoveAccessWith removes an access token. On return, all nodes that have a quorum refuse the token, and within
 // a second they end any transfers that use it. A node without a quorum cannot learn of the removal, but it
 // refuses all tokens after a time limit.
-func (a tokens) RemoveAccess(ctx context.Context, name string) error {
-	return a.publish(ctx, a.node.Submit(ctx, &metapb.RemoveAccess{Name: name}))
+func (a tokens) RemoveAccessWith(ctx context.Context, name string, r api.Removal) error {
+	return a.publish(ctx, a.node.Submit(ctx, &metapb.RemoveAccess{Name: name, MadeTokens: a.madeTokens(r)}))
 }
 
 const (
@@ -139,7 +152,7 @@ func (a tokens) CreateToken(ctx context.Context, t api.NewToken) (api.Token, err
 		return api.Token{}, &api.Error{Kind: api.Invalid, Message: "other nodes cannot join, because this node has no address at which they could reach it",
 			Advice: "set cluster.listen in petal.toml, run `petal cluster init`, and restart the node"}
 	}
-	if err := checkMayAddNode(ctx, a.node.State()); err != nil {
+	if err := cmp.Or(checkMayAddNode(ctx, a.node.State()), a.checkLasting(ctx, "create a join token, because the new node")); err != nil {
 		return api.Token{}, err
 	}
 	token, expires, err := a.node.Trust.CreateToken(ctx, life, uses)

@@ -83,7 +83,7 @@ func (a diskService) describeDisk(ctx context.Context, state *meta.State, d *dis
 	out.Footprint, out.InSnapshots = sizes.of(d)
 	out.Hosts, out.Open, out.CHAP = describeAudience(state, d)
 	// The name of an initiator may be all that protects the other disks of a foreign target.
-	if who := server.CallerOf(ctx); who.Narrow() && len(out.Hosts) > 0 && !a.api.Scope(who).Includes(server.Exports, d.Name) {
+	if who := server.CallerOf(ctx); who.Narrow() && who.Host == "" && len(out.Hosts) > 0 && !a.api.Scope(who).Includes(server.Exports, d.Name) {
 		out.Hosts = []string{"(hidden)"}
 	}
 	describeProtection(state, d.ID, &out)

@@ -12,15 +12,14 @@ import (
 
 // remoteClient creates a token, and returns a client that uses it as if over the network.
 func remoteClient(t *testing.T, a *core, n api.NewAccess) *api.Client {
-	made, err := a.api.CreateAccess(t.Context(), n)
-	if err != nil {
-		t.Fatal(err)
-	}
-	known := &server.Authenticator{Refused: func(netip.Addr, string) {},
-		Known: func([32]byte) (api.Caller, error) {
-			return api.Caller{Name: "token " + n.Name, Access: n.Name, Role: n.Role, Prefix: n.Prefix}, nil
-		}}
-	return api.NewHandlerClient(server.RemoteHandler(a.api, "test", http.NotFoundHandler(), known), made.Token, "127.0.0.1:1")
+	succeeds(t)(a.api.CreateAccess(t.Context(), n))
+	return clientOf(a, api.Caller{Name: "token " + n.Name, Access: n.Name, Role: n.Role, Prefix: n.Prefix, Host: n.Host})
+}
+
+// clientOf returns a client whose requests come from the given caller, as if over the network.
+func clientOf(a *core, who api.Caller) *api.Client {
+	known := &server.Authenticator{Refused: func(netip.Addr, string) {}, Known: func([32]byte) (api.Caller, error) { return who, nil }}
+	return api.NewHandlerClient(server.RemoteHandler(a.api, "test", http.NotFoundHandler(), known), api.AccessToken{}.String(), "127.0.0.1:1")
 }
 
 // succeeds returns a function that ends the test if its second argument is an error.

@@ -100,6 +100,9 @@ func (a restores) StartRestore(ctx context.Context, n api.NewRestore) (api.Backu
 		return api.BackupRestore{}, storeError(err)
 	}
 	s := a.node.State()
+	if err := checkCreatorMayRestore(ctx, s, n, b); err != nil {
+		return api.BackupRestore{}, err
+	}
 	x := &plans.Restore{Name: n.Name, Store: n.Store, Origin: b.Origin, SourceID: b.DiskID, Source: b.Disk, Backup: b.ID, Cut: b.Cut, Taken: b.Created,
 		Salvage: n.Salvage}
 	home, err := a.setDisk(ctx, s, x, n.RestoredDisk, b)

@@ -57,6 +57,13 @@ func writeTwoBackups(t *testing.T, dir string) (_ *backup.Store, identity string
 	store, err := backup.Open(backup.Config{URL: dir})
 	must(nil, err)
 	must(nil, store.Prepare(t.Context(), false))
+	writeBackupsOf(t, store, recipient, "d")
+	return store, identity
+}
+
+// writeBackupsOf writes the backups of writeTwoBackups for the disk with the given ID.
+func writeBackupsOf(t *testing.T, store *backup.Store, recipient, diskID string) {
+	must := succeeds(t)
 	w := backup.Writer{Store: store, Secret: make([]byte, 32), Recipients: []string{recipient}, Policy: backup.Policy{Keep: time.Hour, Every: time.Hour}}
 	for i := range uint64(2) {
 		id := fmt.Sprint("c", i)
@@ -65,9 +72,8 @@ func writeTwoBackups(t *testing.T, dir string) (_ *backup.Store, identity string
 				Created: time.Now()})
 			return errors.Join(err, out.Add(stream.Pack([]stream.Extent{{Offset: i << 16, Length: 4096, Data: bytes.Repeat([]byte{1}, 4096)}})), out.End())
 		}
-		must(w.Write(t.Context(), backup.Source{DiskID: "d", Contents: id, Send: send, HasBase: func(string) bool { return true }}))
+		must(w.Write(t.Context(), backup.Source{DiskID: diskID, Contents: id, Send: send, HasBase: func(string) bool { return true }}))
 	}
-	return store, identity
 }
 
 // TestResumedSalvage checks that a salvage continues a restore that has stopped at damage, and that it reports what the disk

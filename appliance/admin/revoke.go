@@ -20,7 +20,7 @@ func (a tokens) Revoke(ctx context.Context, r api.Revoke) (api.Revocation, error
 	if err := s.CheckRelease(meta.Command(&metapb.SetCA{Revoke: true})); err != nil {
 		return api.Revocation{}, apierr.From(err)
 	}
-	out := a.describeRevocation(s)
+	out := a.describeRevocation(ctx, s)
 	if !r.Confirm {
 		return out, nil
 	}
@@ -28,11 +28,11 @@ func (a tokens) Revoke(ctx context.Context, r api.Revoke) (api.Revocation, error
 	return out, a.commit(ctx, a.node.Trust.Revoke(ctx), "all tokens and keys revoked")
 }
 
-func (a tokens) describeRevocation(s *meta.State) api.Revocation {
+func (a tokens) describeRevocation(ctx context.Context, s *meta.State) api.Revocation {
 	out := api.Revocation{AccessTokens: []api.Access{}, CHAPTargets: []string{}, CHAPDisks: []string{}, Replications: []string{}, Absent: []string{},
 		Discovery: s.Discovery().Enabled()}
 	for _, t := range s.Access() {
-		if x := a.describeAccess(t); x.State == "good" {
+		if x := a.describeAccess(ctx, t); x.State == "good" {
 			out.AccessTokens = append(out.AccessTokens, x)
 		}
 	}

@@ -123,6 +123,9 @@ func unsavedSettings(s *meta.State) (out []string) {
 	add := func(format string, args ...any) { out = append(out, fmt.Sprintf(format, args...)) }
 	for _, t := range s.Access() {
 		limits := []string{"role " + t.Role}
+		if t.Host != "" {
+			limits = append(limits, "host "+t.Host)
+		}
 		if t.Prefix != "" {
 			limits = append(limits, "prefix "+t.Prefix)
 		}

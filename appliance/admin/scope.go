@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync"
 
 	"petal/appliance/api"
 	"petal/appliance/api/server"
@@ -20,16 +21,28 @@ type scope struct {
 	s       *meta.State
 	who     api.Caller
 	targets string // the text with which the names of the token's targets begin
+
+	hostLUNs func() []exports.HostLUN // of the token's host; called only if it has one
 }
 
 // Scope returns the part of the cluster that a narrow token may use.
 func (a tokens) Scope(who api.Caller) server.Scope {
-	return scope{a.node.State(), who, targetName(a.defaultTarget(who.Prefix))}
+	s := a.node.State()
+	hostLUNs := sync.OnceValue(func() []exports.HostLUN {
+		if s.HostNamed(who.Host) == nil { // a group may have the name
+			return nil
+		}
+		return s.LUNsOfHost(who.Host)
+	})
+	return scope{s, who, targetName(a.defaultTarget(who.Prefix)), hostLUNs}
 }
 
 func (scope) IsPart(disk string) bool { return disks.IsPart(disk) }
 
 func (x scope) Includes(kind server.Kind, name string) bool {
+	if x.who.Host != "" {
+		return x.hostIncludes(kind, name)
+	}
 	if x.who.Role == api.Replica {
 		d := x.s.Disk(name)
 		return kind == server.Disk && x.hasPrefix(name) && (d == nil || d.SentBy(x.who.Access))
@@ -54,6 +67,36 @@ func (x scope) Includes(kind server.Kind, name string) bool {
 		return !exports.IsGroupName(targetName(name)) || x.hasPrefix(targetName(name))
 	}
 	return false
+}
+
+// hostIncludes is Includes for the token of a host. It follows the access rules, so a disk that the host loses leaves the scope at once.
+func (x scope) hostIncludes(kind server.Kind, name string) bool {
+	switch kind {
+	case server.Disk:
+		d := x.s.Disk(name)
+		return d != nil && slices.ContainsFunc(x.hostLUNs(), func(l exports.HostLUN) bool { return l.Disk == d.ID })
+	case server.Target:
+		t := x.s.Target(targetName(name))
+		if t == nil {
+			return x.who.Role == api.Creator // a new disk needs a new target
+		}
+		return slices.ContainsFunc(x.hostLUNs(), func(l exports.HostLUN) bool { return l.Target.Name == t.Name })
+	case server.Group:
+		return targetName(name) == x.who.Host && (x.s.HostNamed(x.who.Host) != nil || !isGroup(x.s, x.who.Host))
+	case server.Host:
+		return x.hostIncludes(server.Group, x.who.Host) && (name == x.who.Host || slices.Contains(x.s.Initiators(x.who.Host), name))
+	}
+	return false
+}
+
+func isGroup(s *meta.State, name string) bool { return s.CheckGroups([]string{name}) == nil }
+
+// mayName reports whether messages may name a target that exports one of the token's disks.
+func (x scope) mayName(target string) bool {
+	if x.who.Host != "" {
+		return x.hostIncludes(server.Target, target)
+	}
+	return strings.HasPrefix(target, x.targets)
 }
 
 // hasPrefix judges a temporary disk by the disk whose data it has. Otherwise the prefix "db." would cover those of the disk "db".
@@ -98,7 +141,7 @@ func (x scope) Neighbours() (names []string) {
 		if to := x.s.CopyOf(d.ID); to != nil {
 			related[to.ID] = true
 		}
-		names = append(names, slices.DeleteFunc(exportingTargets(x.s, d.ID), func(t string) bool { return strings.HasPrefix(t, x.targets) })...)
+		names = append(names, slices.DeleteFunc(exportingTargets(x.s, d.ID), x.mayName)...)
 	}
 	for _, r := range x.s.Replications() {
 		if slices.ContainsFunc(r.Disks, x.ownsDisk) {

@@ -64,6 +64,9 @@ func (a users) encryptedPassword(ctx context.Context, name, password string) ([]
 
 // AddUser adds a user. On return, all nodes accept the password.
 func (a users) AddUser(ctx context.Context, u api.NewUser) (api.User, error) {
+	if err := a.checkLasting(ctx, "add a user, because the user"); err != nil {
+		return api.User{}, err
+	}
 	before, err := a.prepare(ctx)
 	if err != nil {
 		return api.User{}, err
@@ -83,6 +86,11 @@ func (a users) ChangeUser(ctx context.Context, name string, c api.UserChange) (_
 	cmd := &metapb.ChangeUser{Name: people.UserName(name), Role: string(c.Role)}
 	if c == (api.UserChange{}) {
 		return api.User{}, &api.Error{Kind: api.Invalid, Message: "the request changes nothing", Advice: "give a role or a password"}
+	}
+	if old, found := a.node.State().People().User(cmd.Name); c.Password != "" || !found || !api.Role(old.Role).May(c.Role) {
+		if err := a.checkLasting(ctx, "give a user a password or a higher role, because that"); err != nil {
+			return api.User{}, err
+		}
 	}
 	if c.Password != "" {
 		if cmd.EncryptedPassword, err = a.encryptedPassword(ctx, cmd.Name, c.Password); err != nil {
@@ -108,8 +116,8 @@ func (a users) changedUser(ctx context.Context, name string, err error) (api.Use
 	return describeUser(u), nil
 }
 
-func (a users) RemoveUser(ctx context.Context, name string) error {
-	err := a.publish(ctx, a.node.Submit(ctx, &metapb.RemoveUser{Name: people.UserName(name)}))
+func (a users) RemoveUser(ctx context.Context, name string, r api.Removal) error {
+	err := a.publish(ctx, a.node.Submit(ctx, &metapb.RemoveUser{Name: people.UserName(name), MadeTokens: a.madeTokens(r)}))
 	if err == nil {
 		a.warnOfNoAdmin(ctx)
 	}
@@ -144,7 +152,8 @@ func (a users) OIDCProvider(ctx context.Context) (api.OIDCProvider, error) {
 	out := api.OIDCProvider{}
 	if x := a.node.State().People().OpenID; x != nil {
 		out = api.OIDCProvider{Issuer: x.Issuer, ClientID: x.ClientID, Confidential: len(x.Secret) > 0, OwnCA: len(x.CA) > 0, Scopes: x.Scopes,
-			GroupsClaim: x.GroupsClaim, AdminGroups: x.AdminGroups, OperatorGroups: x.OperatorGroups, ViewerGroups: x.ViewerGroups}
+			GroupsClaim: x.GroupsClaim, AdminGroups: x.AdminGroups, OperatorGroups: x.OperatorGroups, CreatorGroups: x.CreatorGroups,
+			ViewerGroups: x.ViewerGroups}
 	}
 	out.RedirectURLs = []string{}
 	activity, err := a.monitor.Activity(ctx)
@@ -159,6 +168,9 @@ func (a users) OIDCProvider(ctx context.Context) (api.OIDCProvider, error) {
 // SetOIDCProvider changes the provider's settings. It contacts the provider only if its address or its CA changes, so
 // that the roles of groups can be changed while the provider is down.
 func (a users) SetOIDCProvider(ctx context.Context, c api.OIDCChange) (api.OIDCProvider, error) {
+	if err := a.checkLasting(ctx, "set the OpenID provider, because its logins"); err != nil {
+		return api.OIDCProvider{}, err
+	}
 	before, err := a.prepare(ctx)
 	if err != nil {
 		return api.OIDCProvider{}, err
@@ -177,15 +189,14 @@ func (a users) SetOIDCProvider(ctx context.Context, c api.OIDCChange) (api.OIDCP
 	if err != nil {
 		return api.OIDCProvider{}, err
 	}
-	groups := func(x logins.OpenID) []string { return slices.Concat(x.AdminGroups, x.OperatorGroups, x.ViewerGroups) }
-	if dropped := without(groups(old), groups(x)); len(dropped) > 0 {
+	if dropped := without(old.Groups(), x.Groups()); len(dropped) > 0 {
 		api.Warn(ctx, "these groups no longer have a role: "+someNames(dropped))
 	}
 	return a.OIDCProvider(ctx)
 }
 
-func (a users) RemoveOIDCProvider(ctx context.Context) error {
-	err := a.publish(ctx, a.node.Submit(ctx, &metapb.SetOpenID{}))
+func (a users) RemoveOIDCProvider(ctx context.Context, r api.Removal) error {
+	err := a.publish(ctx, a.node.Submit(ctx, &metapb.SetOpenID{MadeTokens: a.madeTokens(r)}))
 	if err == nil {
 		a.warnOfNoAdmin(ctx)
 	}

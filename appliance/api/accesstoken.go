@@ -3,6 +3,7 @@ package api
 import (
 	"crypto/sha256"
 	"encoding/base64"
+	"net/url"
 	"slices"
 	"strings"
 )
@@ -60,6 +61,7 @@ type Role string
 // The roles. Each role includes the ones before it.
 const (
 	Viewer   Role = "viewer"   // reads everything except secrets and the contents of disks
+	Creator  Role = "creator"  // creates, grows, snapshots and restores disks, but deletes, exports and unprotects nothing
 	Operator Role = "operator" // manages disks, targets, sessions and maintenance
 	Admin    Role = "admin"    // manages nodes and access tokens, and may accept the loss of data
 )
@@ -68,7 +70,7 @@ const (
 // them, and sees only those replicas. It neither includes any other role nor is included in one.
 const Replica Role = "replica"
 
-var roles = []Role{Viewer, Operator, Admin}
+var roles = []Role{Viewer, Creator, Operator, Admin}
 
 // May reports whether the role r permits everything that the given role permits.
 func (r Role) May(need Role) bool {
@@ -83,7 +85,26 @@ type Caller struct {
 
 	Access string // name of its access token; empty on the admin socket
 	Prefix string // if not empty, the caller may use only the objects whose names begin with this text
+	Host   string // if not empty, the caller may use only this host and its disks
 }
 
 // Narrow reports whether the caller is limited to a part of the cluster.
-func (c Caller) Narrow() bool { return c.Prefix != "" || c.Role == Replica }
+func (c Caller) Narrow() bool { return c.Prefix != "" || c.Host != "" || c.Role == Replica }
+
+// Removal holds the options for removing a maker of access tokens: a token, a user or the OpenID provider.
+type Removal struct {
+	MadeTokens string `query:"made_tokens" enum:"remove,keep" doc:"what becomes of the access tokens that it has made; needed if one of them is valid"`
+}
+
+// The values of Removal.MadeTokens.
+const (
+	RemoveMade = "remove" // also the tokens that those have made
+	KeepMade   = "keep"
+)
+
+func (r Removal) query() string {
+	if r.MadeTokens == "" {
+		return ""
+	}
+	return "?made_tokens=" + url.QueryEscape(r.MadeTokens)
+}

@@ -398,9 +398,14 @@ func (c *Client) ChangeAccess(ctx context.Context, name string, change AccessCha
 	return get[Access](ctx, c, "PATCH", "/v1/access/"+url.PathEscape(name), change)
 }
 
-// RemoveAccess revokes an access token.
+// RemoveAccess revokes an access token. It refuses one that has made a token that is valid.
 func (c *Client) RemoveAccess(ctx context.Context, name string) error {
-	return c.call(ctx, "DELETE", "/v1/access/"+url.PathEscape(name), nil, nil)
+	return c.RemoveAccessWith(ctx, name, Removal{})
+}
+
+// RemoveAccessWith is like RemoveAccess, and says what becomes of the tokens that this one has made.
+func (c *Client) RemoveAccessWith(ctx context.Context, name string, r Removal) error {
+	return c.call(ctx, "DELETE", "/v1/access/"+url.PathEscape(name)+r.query(), nil, nil)
 }
 
 // Links lists the links. A link is a group of bricks that hold copies of the same data.

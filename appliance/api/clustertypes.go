@@ -237,13 +237,15 @@ type Access struct {
 	Expires *time.Time `json:"expires,omitempty" doc:"absent if it never expires"`
 	State   string     `json:"state" enum:"good,expired,outdated" doc:"outdated: invalidated by the removal of a node while some node ran petal 0.2"`
 	Token   string     `json:"token,omitempty" doc:"the secret; present only in the response that creates the token"`
+	Maker   string     `json:"maker,omitempty" doc:"token NAME, user NAME or oidc NAME; absent for the admin socket, a login link, and tokens from before petal 0.5"`
 
 	AccessLimits
 	Used uint64 `json:"used,omitempty" doc:"sum of the sizes of the disks and locked snapshots that count against the quota, in bytes; absent unless the token has a prefix or the role replica"`
 }
 
-// AccessLimits restrict a token to a part of the cluster. They need petal 0.3 on all nodes.
+// AccessLimits restrict a token to a part of the cluster. They need petal 0.3 on all nodes, and Host needs 0.5.
 type AccessLimits struct {
+	Host        string `json:"host,omitempty" doc:"the token may use only this host's disks and secret, and is removed with the host; for the roles viewer and creator"`
 	Prefix      string `json:"prefix,omitempty" doc:"the token may use only disks, targets, schedules and groups whose names begin with this text"`
 	Quota       uint64 `json:"quota,omitempty" doc:"limit for the sum of the sizes of the disks with the prefix, or of the token's replicas, in bytes; default: none"`
 	KeepFor     uint64 `json:"keep_for_seconds,omitempty" doc:"role replica: how long a snapshot stays after the sender no longer wants it; default: 7 days"`
@@ -260,8 +262,8 @@ type AccessChange struct {
 // NewAccess is a request for an access token.
 type NewAccess struct {
 	Name    string `json:"name"`
-	Role    Role   `json:"role" enum:"viewer,operator,admin,replica"`
-	Seconds int64  `json:"seconds,omitempty" minimum:"0" doc:"seconds until the token expires; default: never"`
+	Role    Role   `json:"role" enum:"viewer,creator,operator,admin,replica"`
+	Seconds int64  `json:"seconds,omitempty" minimum:"0" doc:"seconds until the token expires; default: never; a token that expires cannot create one that outlives it"`
 
 	AccessLimits
 }

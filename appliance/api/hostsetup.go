@@ -180,7 +180,7 @@ func (h HostClient) Remove(ctx context.Context, name string, force bool) error {
 }
 
 // Script returns the script that connects a host. If portals are given, as ADDRESS or ADDRESS:PORT, the script uses
-// only these. It needs the role operator, and is recorded in the audit log.
+// only these. It needs the role operator or the host's own token, and is recorded in the audit log.
 func (h HostClient) Script(ctx context.Context, name string, portals ...string) (HostScript, error) {
 	path := hostPath(name) + "/script"
 	if len(portals) > 0 {

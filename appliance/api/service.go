@@ -97,7 +97,7 @@ type AccessService interface {
 	AccessTokens(ctx context.Context) ([]Access, error)
 	CreateAccess(ctx context.Context, a NewAccess) (Access, error)
 	ChangeAccess(ctx context.Context, name string, c AccessChange) (Access, error)
-	RemoveAccess(ctx context.Context, name string) error
+	RemoveAccessWith(ctx context.Context, name string, r Removal) error
 	Revoke(ctx context.Context, r Revoke) (Revocation, error)
 }
 

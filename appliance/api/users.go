@@ -11,18 +11,18 @@ type UserService interface {
 	ListUsers(ctx context.Context) ([]User, error)
 	AddUser(ctx context.Context, u NewUser) (User, error)
 	ChangeUser(ctx context.Context, name string, c UserChange) (User, error)
-	RemoveUser(ctx context.Context, name string) error
+	RemoveUser(ctx context.Context, name string, r Removal) error
 	CreateLoginLink(ctx context.Context) (LoginLink, error)
 
 	OIDCProvider(ctx context.Context) (OIDCProvider, error)
 	SetOIDCProvider(ctx context.Context, c OIDCChange) (OIDCProvider, error)
-	RemoveOIDCProvider(ctx context.Context) error
+	RemoveOIDCProvider(ctx context.Context, r Removal) error
 }
 
 // User is a person who logs in to the dashboard with a password.
 type User struct {
 	Name    string    `json:"name"`
-	Role    Role      `json:"role" enum:"viewer,operator,admin"`
+	Role    Role      `json:"role" enum:"viewer,creator,operator,admin"`
 	Created time.Time `json:"created"`
 	Changed time.Time `json:"changed" doc:"when the password was set"`
 }
@@ -30,13 +30,13 @@ type User struct {
 // NewUser is a request to add a user.
 type NewUser struct {
 	Name     string `json:"name" doc:"letters, digits, '-', '_', '.' and '@'; case is ignored"`
-	Role     Role   `json:"role" enum:"viewer,operator,admin"`
+	Role     Role   `json:"role" enum:"viewer,creator,operator,admin"`
 	Password string `json:"password" doc:"12 to 256 characters"`
 }
 
 // UserChange changes the role or the password of a user. An empty field stays as it is.
 type UserChange struct {
-	Role     Role   `json:"role,omitempty" enum:"viewer,operator,admin" doc:"also applies to the user's open logins"`
+	Role     Role   `json:"role,omitempty" enum:"viewer,creator,operator,admin" doc:"also applies to the user's open logins"`
 	Password string `json:"password,omitempty" doc:"12 to 256 characters; ends the user's logins on all nodes"`
 }
 
@@ -56,6 +56,7 @@ type OIDCProvider struct {
 	GroupsClaim    string   `json:"groups_claim,omitempty"`
 	AdminGroups    []string `json:"admin_groups,omitempty"`
 	OperatorGroups []string `json:"operator_groups,omitempty"`
+	CreatorGroups  []string `json:"creator_groups,omitempty"`
 	ViewerGroups   []string `json:"viewer_groups,omitempty"`
 	RedirectURLs   []string `json:"redirect_urls" doc:"the addresses to register at the provider, one for each node that answers and has a dashboard"`
 }
@@ -68,6 +69,7 @@ type OIDCChange struct {
 	Public         bool      `json:"public,omitempty" doc:"the client has no secret; deletes a stored one"`
 	AdminGroups    *[]string `json:"admin_groups,omitempty" doc:"members of these groups get the role admin"`
 	OperatorGroups *[]string `json:"operator_groups,omitempty" doc:"members of these groups get the role operator"`
+	CreatorGroups  *[]string `json:"creator_groups,omitempty" doc:"members of these groups get the role creator"`
 	ViewerGroups   *[]string `json:"viewer_groups,omitempty" doc:"members of these groups get the role viewer"`
 	GroupsClaim    string    `json:"groups_claim,omitempty" doc:"the claim that lists a person's groups, such as roles or realm_access.roles; default: groups"`
 	Scopes         *[]string `json:"scopes,omitempty" doc:"the scopes to request besides openid; default: profile, email, and groups if the provider offers it"`
@@ -95,9 +97,14 @@ func (u Users) Change(ctx context.Context, name string, change UserChange) (User
 	return get[User](ctx, u.c, "PATCH", "/v1/users/"+url.PathEscape(name), change)
 }
 
-// Remove removes a user, and ends the user's logins.
+// Remove removes a user, and ends the user's logins. It refuses a user who has made an access token that is valid.
 func (u Users) Remove(ctx context.Context, name string) error {
-	return u.c.call(ctx, "DELETE", "/v1/users/"+url.PathEscape(name), nil, nil)
+	return u.RemoveWith(ctx, name, Removal{})
+}
+
+// RemoveWith is like Remove, and says what becomes of the user's access tokens.
+func (u Users) RemoveWith(ctx context.Context, name string, r Removal) error {
+	return u.c.call(ctx, "DELETE", "/v1/users/"+url.PathEscape(name)+r.query(), nil, nil)
 }
 
 // Link creates a link that logs in once. It works only on the admin socket of a node that has a dashboard.
@@ -121,5 +128,11 @@ func (o OIDC) Set(ctx context.Context, change OIDCChange) (OIDCProvider, error) 
 	return get[OIDCProvider](ctx, o.c, "PATCH", "/v1/oidc", change)
 }
 
-// Remove deletes the settings, and ends the logins that came through the provider.
-func (o OIDC) Remove(ctx context.Context) error { return o.c.call(ctx, "DELETE", "/v1/oidc", nil, nil) }
+// Remove deletes the settings, and ends the logins that came through the provider. It is refused if such a login has made an
+// access token that is valid.
+func (o OIDC) Remove(ctx context.Context) error { return o.RemoveWith(ctx, Removal{}) }
+
+// RemoveWith is like Remove, and says what becomes of those access tokens.
+func (o OIDC) RemoveWith(ctx context.Context, r Removal) error {
+	return o.c.call(ctx, "DELETE", "/v1/oidc"+r.query(), nil, nil)
+}

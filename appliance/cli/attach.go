@@ -20,9 +20,11 @@ import (
 var attachCommand = spec{
 	name: "attach", usage: "make disks block devices of this Linux host", args: "[DISK...]",
 	description: `Logs in with open-iscsi, waits for the multipath device, and links /dev/disk/petal/DISK to it.
-Run it as root. On a host that is not a node, give --node and an access token.
+Run it as root. On a host that is not a node, give --node and the host's access token, from
+"petal auth token create NAME --host HOST".
 
-If the disk has no target, or one that admits no host, this host gets access until "petal detach".
+On a node, or with an operator's token: if the disk has no target, or one that admits no host,
+this host gets access until "petal detach".
 A disk that other hosts use, or that is reserved for them, is refused without --shared.
 
 The command can be repeated, and then adds missing paths. If the API does not answer, it uses

@@ -58,7 +58,13 @@ func showRevocation(w io.Writer, r api.Revocation) {
 	if len(r.AccessTokens) > 0 {
 		fmt.Fprintln(w, "\nRecreate the tokens that you recognize, and give them to their users, such as Kubernetes and other clusters:")
 		for _, t := range r.AccessTokens {
-			fmt.Fprintf(w, "  petal auth token create %s --role %s\n", t.Name, t.Role)
+			limit := ""
+			if t.Host != "" {
+				limit = " --host " + t.Host
+			} else if t.Prefix != "" {
+				limit = " --prefix " + t.Prefix
+			}
+			fmt.Fprintf(w, "  petal auth token create %s --role %s%s\n", t.Name, t.Role, limit)
 		}
 	}
 	if len(r.Users) > 0 {

@@ -127,7 +127,7 @@ var hostScriptCommand = spec{
 	name: "script", usage: "print the script that connects a host to its disks", args: "HOST",
 	description: `The script sets up multipath and timeouts, logs in to each portal, and names the devices. It
 can be run again at any time. It contains the host's CHAP secret, so this command needs the
-role operator and is recorded in the audit log.
+role operator or the host's own token, and is recorded in the audit log.
 
 Petal chooses up to four portals for each disk, near the addresses at which it has seen the
 host. If the nodes are in several networks, you can choose the portals with --portal.`,

@@ -33,7 +33,8 @@ func (c *call) host() (string, error) {
 	return c.localHost()
 }
 
-// localHost returns the host that has this machine's initiator name. If there is none, it adds one that is named after the machine.
+// localHost returns the host that has this machine's initiator name. If there is none, it adds one that is named after the machine,
+// or that has the name to which the token is bound.
 // A host that is named localhost has no precedence: many machines have that hostname, and each would give its disks to the first.
 func (c *call) localHost() (string, error) {
 	const instead = "add the machine with `petal host add`, and give its name to --host"
@@ -62,6 +63,13 @@ func (c *call) localHost() (string, error) {
 	case len(found) == 1:
 		c.say("petal: this machine is host %s", found[0])
 		return found[0], nil
+	}
+	st, err := c.node().Status(c.ctx())
+	if err != nil {
+		return "", err
+	}
+	if st.Access != nil && st.Access.Host != "" {
+		machine = st.Access.Host
 	}
 	h, err := c.node().Hosts().Add(c.ctx(), api.NewHost{Name: machine, System: api.Linux, Initiators: []string{initiator}})
 	if api.IsKind(err, api.Exists) || api.IsKind(err, api.Invalid) {

@@ -16,9 +16,10 @@ var oidcCommand = group("oidc", "let people log in to the dashboard through Open
 		p, err := c.node().OIDC().Show(c.ctx())
 		return show(c, p, err, showProvider)
 	}},
-	spec{name: "remove", usage: "remove the provider, and end the logins that came through it", flags: nodeFlags(), run: func(c *call) error {
-		return c.done("removed", "oidc", c.node().OIDC().Remove(c.ctx()))
-	}})
+	spec{name: "remove", usage: "remove the provider, and end the logins that came through it", flags: nodeFlags(madeTokensFlag),
+		run: withRemoval(func(c *call, r api.Removal) error {
+			return c.done("removed", "oidc", c.node().OIDC().RemoveWith(c.ctx(), r))
+		})})
 
 var oidcSetCommand = spec{
 	name: "set", usage: "configure the provider, and the roles of its groups",
@@ -35,6 +36,7 @@ a list or the CA. If the issuer or the CA changes, give the client secret again.
 		&cli.BoolFlag{Name: "public", Usage: "the client has no secret"},
 		&cli.StringSliceFlag{Name: "admin-groups", Usage: "comma-separated `GROUPS` whose members are admins"},
 		&cli.StringSliceFlag{Name: "operator-groups", Usage: "comma-separated `GROUPS` whose members are operators"},
+		&cli.StringSliceFlag{Name: "creator-groups", Usage: "comma-separated `GROUPS` whose members are creators"},
 		&cli.StringSliceFlag{Name: "viewer-groups", Usage: "comma-separated `GROUPS` whose members are viewers"},
 		&cli.StringFlag{Name: "groups-claim", Usage: "`CLAIM` that lists a person's groups, such as roles or realm_access.roles", DefaultText: "groups"},
 		&cli.StringSliceFlag{Name: "scopes", Usage: "`SCOPES` to request besides openid", DefaultText: "profile, email, and groups if it is offered"},
@@ -51,7 +53,8 @@ func runOIDCSet(c *call) (err error) {
 		return new(slices.DeleteFunc(append([]string{}, c.StringSlice(flag)...), func(entry string) bool { return entry == "" }))
 	}
 	change := api.OIDCChange{Issuer: c.String("issuer"), ClientID: c.String("client-id"), Public: c.Bool("public"), GroupsClaim: c.String("groups-claim"),
-		AdminGroups: list("admin-groups"), OperatorGroups: list("operator-groups"), ViewerGroups: list("viewer-groups"), Scopes: list("scopes")}
+		AdminGroups: list("admin-groups"), OperatorGroups: list("operator-groups"), CreatorGroups: list("creator-groups"),
+		ViewerGroups: list("viewer-groups"), Scopes: list("scopes")}
 	if c.IsSet("client-secret-file") {
 		if change.ClientSecret, err = c.readSecret("client-secret-file", "the client", false); err != nil {
 			return err
@@ -76,7 +79,8 @@ func showProvider(w io.Writer, p api.OIDCProvider) {
 	if p.Issuer != "" {
 		lines = append(lines, "client id", api.OneLine(p.ClientID), "client secret", yesNo(p.Confidential), "own CA", yesNo(p.OwnCA),
 			"scopes", cmp.Or(commas(p.Scopes), "default"), "groups claim", api.OneLine(p.GroupsClaim),
-			"admins", orDash(commas(p.AdminGroups)), "operators", orDash(commas(p.OperatorGroups)), "viewers", orDash(commas(p.ViewerGroups)))
+			"admins", orDash(commas(p.AdminGroups)), "operators", orDash(commas(p.OperatorGroups)),
+			"creators", orDash(commas(p.CreatorGroups)), "viewers", orDash(commas(p.ViewerGroups)))
 	}
 	for _, url := range p.RedirectURLs {
 		lines = append(lines, "redirect URL", url)

@@ -72,7 +72,7 @@ func runStatus(c *call) error {
 	return nil
 }
 
-// showNarrowStatus prints the part of the status that a token with a prefix or the role replica receives.
+// showNarrowStatus prints the part of the status that a token with a prefix, a host or the role replica receives.
 func showNarrowStatus(w io.Writer, st statusReport) {
 	facts(w, append([]string{"node", st.Node + ", version " + st.Version, "state", st.State, "cluster", clusterName(st.Cluster),
 		"token", fmt.Sprintf("%s, role %s, %s", st.Access.Name, st.Access.Role, limitsOfToken(*st.Access))}, spaceFacts(st.Space)...)...)
@@ -84,7 +84,7 @@ func showNarrowStatus(w io.Writer, st statusReport) {
 }
 
 func showStatus(w io.Writer, st statusReport) {
-	if a := st.Access; a != nil && (api.Caller{Role: a.Role, Prefix: a.Prefix}).Narrow() {
+	if a := st.Access; a != nil && (api.Caller{Role: a.Role, Prefix: a.Prefix, Host: a.Host}).Narrow() {
 		showNarrowStatus(w, st)
 		return
 	}

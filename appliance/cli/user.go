@@ -14,14 +14,14 @@ var userCommand = group("user", "manage the people who log in to the dashboard",
 	userAddCommand, userListCommand, userSetCommand, userPasswdCommand, userRemoveCommand, userLinkCommand)
 
 var (
-	userRoles        = []string{string(api.Viewer), string(api.Operator), string(api.Admin)}
-	userRoleFlag     = &cli.StringFlag{Name: "role", Usage: "`ROLE`: viewer, operator or admin"}
+	userRoles        = []string{string(api.Viewer), string(api.Creator), string(api.Operator), string(api.Admin)}
+	userRoleFlag     = &cli.StringFlag{Name: "role", Usage: "`ROLE`: viewer, creator, operator or admin"}
 	userPasswordFlag = &cli.StringFlag{Name: "password-file", Value: "-", Usage: "read the password from `FILE`; - reads standard input, or asks at a terminal"}
 )
 
 func userRole(c *call) (api.Role, error) {
 	if c.String("role") == "" {
-		return "", c.misuse("--role is missing", "one of: viewer, operator, admin")
+		return "", c.misuse("--role is missing", "one of: viewer, creator, operator, admin")
 	}
 	return api.Role(c.String("role")), c.oneOf("role", userRoles)
 }
@@ -87,8 +87,12 @@ dashboard.`,
 	},
 }
 
-var userRemoveCommand = spec{name: "remove", usage: "remove a user, and end the user's logins", args: "NAME", flags: nodeFlags(),
-	run: func(c *call) error { return c.done("removed", c.arg(0), c.node().Users().Remove(c.ctx(), c.arg(0))) }}
+var userRemoveCommand = spec{
+	name: "remove", usage: "remove a user, and end the user's logins", args: "NAME", flags: nodeFlags(madeTokensFlag),
+	run: withRemoval(func(c *call, r api.Removal) error {
+		return c.done("removed", c.arg(0), c.node().Users().RemoveWith(c.ctx(), c.arg(0), r))
+	}),
+}
 
 var userLinkCommand = spec{
 	name: "link", usage: "print a link that logs in to the dashboard once, as an admin",

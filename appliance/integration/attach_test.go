@@ -147,14 +147,21 @@ func attachAll(t *testing.T, root string) {
 func TestReadmeHost(t *testing.T) {
 	testenv.Long(t)
 	d, g := startAttach(t)
-	_, lines, _ := strings.Cut(readPage(t, "../README.md"), "apt install ./petal-client_*.deb\n")
+	page := readPage(t, "../README.md")
+	_, create, _ := strings.Cut(page, "petal auth token create ")
+	create, _, _ = strings.Cut(create, "#")
+	token := d.petal(append([]string{"auth", "token", "create"}, strings.Fields(create)...)...).stdout
+	_, lines, _ := strings.Cut(page, "apt install ./petal-client_*.deb\n")
 	lines, _, _ = strings.Cut(lines, "```")
-	lines = strings.NewReplacer("192.0.2.11", d.dashboard(1), "=TOKEN", "=$PETAL_ACCESS_TOKEN").Replace(strings.TrimSpace(lines))
-	g.must(t, "echo Web1.example.com >/proc/sys/kernel/hostname && "+strings.ReplaceAll(lines, "\n", " && ")+" && "+fill("data"))
+	lines = strings.NewReplacer("192.0.2.11", d.dashboard(1), "=TOKEN", "="+strings.TrimSpace(token)).Replace(strings.TrimSpace(lines))
+	g.must(t, "echo Other.example.com >/proc/sys/kernel/hostname && "+strings.ReplaceAll(lines, "\n", " && ")+" && "+fill("data"))
 	if disk, err := d.client().Disk(t.Context(), "data"); err != nil || !disk.CHAP || !slices.Equal(disk.Hosts, []string{"web1"}) {
 		t.Errorf("the disk is for %s: %v", disk.HostsText(), err)
 	}
 	g.must(t, "petal disk create more --size 16MiB --host localhost 2>&1 | grep 'this machine is host web1'")
+	// From now on, the host needs no more than the lowest role.
+	token = d.petal("auth", "token", "create", "least", "--host", "web1").stdout
+	g.must(t, "export PETAL_ACCESS_TOKEN="+strings.TrimSpace(token)+" && petal attach more && petal detach more && petal host script web1 >/dev/null")
 	// At the next boot, the token has expired.
 	g.must(t, "unset PETAL_NODE PETAL_ACCESS_TOKEN && petal detach --shutdown && petal attach --restore && "+holds("data"))
 }

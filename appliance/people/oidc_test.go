@@ -162,7 +162,9 @@ func TestProviderLoginsFollowTheState(t *testing.T) {
 	b := providertest.Behaviour{Claims: claims{"realm_access": claims{"roles": []string{"staff", "Storage Admins"}}}}
 	token, _ := n.finish(n.visit(p, b))
 	n.is(token, "oidc visitor, admin")
-	n.setProvider(api.OIDCChange{AdminGroups: &[]string{}})
+	n.setProvider(api.OIDCChange{AdminGroups: &[]string{}, CreatorGroups: &[]string{"staff"}})
+	n.is(token, "oidc visitor, creator")
+	n.setProvider(api.OIDCChange{CreatorGroups: &[]string{}})
 	n.is(token, "oidc visitor, viewer")
 	n.setProvider(api.OIDCChange{ViewerGroups: &[]string{"others"}})
 	n.is(token, ended)

@@ -49,7 +49,8 @@ func ChangedProvider(old logins.OpenID, c api.OIDCChange, encrypt func(secret []
 	x.Issuer = cmp.Or(strings.TrimSuffix(strings.TrimSpace(c.Issuer), "/.well-known/openid-configuration"), old.Issuer)
 	x.ClientID, x.GroupsClaim = cmp.Or(strings.TrimSpace(c.ClientID), old.ClientID), cmp.Or(strings.TrimSpace(c.GroupsClaim), old.GroupsClaim, "groups")
 	x.AdminGroups, x.OperatorGroups = changedList(old.AdminGroups, c.AdminGroups), changedList(old.OperatorGroups, c.OperatorGroups)
-	x.ViewerGroups, x.Scopes = changedList(old.ViewerGroups, c.ViewerGroups), strings.Fields(strings.Join(changedList(old.Scopes, c.Scopes), " "))
+	x.CreatorGroups, x.ViewerGroups = changedList(old.CreatorGroups, c.CreatorGroups), changedList(old.ViewerGroups, c.ViewerGroups)
+	x.Scopes = strings.Fields(strings.Join(changedList(old.Scopes, c.Scopes), " "))
 	if c.CA != nil {
 		x.CA = []byte(strings.Join(changedList(nil, &c.CA), "\n"))
 	}
@@ -59,9 +60,9 @@ func ChangedProvider(old logins.OpenID, c api.OIDCChange, encrypt func(secret []
 		return x, invalid("OpenID Connect needs an issuer and a client ID", "register petal at the provider, which then shows both")
 	case err != nil || u.Scheme != "https" || u.Hostname() == "" || u.User != nil || u.RawQuery+u.Fragment != "":
 		return x, invalid("the issuer is not an HTTPS address without a query", "write an address such as https://login.example.com/realms/staff")
-	case len(x.AdminGroups)+len(x.OperatorGroups)+len(x.ViewerGroups) == 0:
-		return x, invalid("no group has a role, so nobody could log in", "name the groups of admins, operators or viewers")
-	case max(len(x.AdminGroups), len(x.OperatorGroups), len(x.ViewerGroups), len(x.Scopes)) > maxGroups:
+	case len(x.Groups()) == 0:
+		return x, invalid("no group has a role, so nobody could log in", "name the groups of admins, operators, creators or viewers")
+	case max(len(x.AdminGroups), len(x.OperatorGroups), len(x.CreatorGroups), len(x.ViewerGroups), len(x.Scopes)) > maxGroups:
 		return x, invalid(fmt.Sprintf("a list has more than %d entries", maxGroups), "combine the groups at the provider")
 	case len(x.CA) > 0 && !x509.NewCertPool().AppendCertsFromPEM(x.CA):
 		return x, invalid("the CA holds no certificate in PEM", "give the text that begins with -----BEGIN CERTIFICATE-----")
@@ -219,6 +220,8 @@ func roleOf(x *logins.OpenID, groups []string) api.Role {
 		return api.Admin
 	case slices.ContainsFunc(x.OperatorGroups, member):
 		return api.Operator
+	case slices.ContainsFunc(x.CreatorGroups, member):
+		return api.Creator
 	case slices.ContainsFunc(x.ViewerGroups, member):
 		return api.Viewer
 	}

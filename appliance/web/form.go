@@ -69,7 +69,7 @@ func (v *view) openForm() (*form.Form, error) {
 		return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("The form is damaged, or longer than %s.", size(maxForm)),
 			Advice: "Nothing was changed."}
 	}
-	return t.Open(v.r.Context(), v.client(), v.r.URL.Query(), v.r.PostForm)
+	return t.As(v.who.Role).Open(v.r.Context(), v.client(), v.r.URL.Query(), v.r.PostForm)
 }
 
 // pageAfter returns the URL of the page that follows a form. The parameter back overrides the given path.
@@ -173,7 +173,9 @@ func (v *view) buttonsOf(links []form.Link) (all []button) {
 		if rest, isForm := strings.CutPrefix(l.Path, "do/"); isForm {
 			b.form, _, _ = strings.Cut(rest, "?")
 		}
-		all = append(all, b)
+		if !l.ShowsScript() || v.who.Role.May(api.Operator) {
+			all = append(all, b)
+		}
 	}
 	return offered(v.who.Role, all)
 }

@@ -33,7 +33,7 @@ func TestWhatDestroysNeedsItsName(t *testing.T) {
 	} {
 		target := "/ui/do/" + c.form
 		typed := func(name string) url.Values { return url.Values{"size": {"1M"}, "shrink": {"yes"}, "confirm": {name}} }
-		s.expect(s.as(api.Viewer).send("POST", target, typed(c.name)), 403, "needs the role operator")
+		s.expect(s.as(api.Viewer).send("POST", target, typed(c.name)), 403, "needs the role")
 		s.as(api.Operator)
 		for _, wrong := range []string{"", strings.ToUpper(c.name), c.name + "2"} {
 			s.expect(s.send("POST", target+"&confirm="+c.name, typed(wrong)), 422, "name")
@@ -65,7 +65,7 @@ func (s *site) formsOn(page string) (all []string) {
 // refuse it.
 func TestRolesHoldOnEveryForm(t *testing.T) {
 	s := newSite(t)
-	for _, role := range []api.Role{api.Viewer, api.Operator, api.Admin} {
+	for _, role := range []api.Role{api.Viewer, api.Creator, api.Operator, api.Admin} {
 		s.expect(s.as(role).get(root), 200, `href="/ui/tasks"`)
 		linked := s.formsOn("/ui/tasks")
 		for _, task := range forms().Tasks {
@@ -86,6 +86,30 @@ func TestRolesHoldOnEveryForm(t *testing.T) {
 	if role := forms().Task("drain-node").Role; role != api.Admin {
 		t.Errorf("a drain needs the role %s", role)
 	}
+}
+
+// TestFormsOfCreators checks that a creator gets the forms for daily work, without the inputs that the API would refuse.
+func TestFormsOfCreators(t *testing.T) {
+	var names []string
+	for _, task := range forms().Tasks {
+		if task.Role == api.Creator {
+			names = append(names, task.Name)
+		}
+	}
+	want := []string{"create-disk", "resize-disk", "copy-disk", "create-snapshots", "clone-snapshot", "copy-snapshot", "restore-disk", "restore-backup"}
+	if !slices.Equal(names, want) {
+		t.Errorf("the forms of creators are %q", names)
+	}
+	s := newSite(t)
+	for address, input := range map[string]string{"resize-disk?disk=data": "shrink", "create-disk": "initiators", "copy-disk?disk=data": "open"} {
+		for role, shown := range map[api.Role]bool{api.Creator: false, api.Operator: true} {
+			if strings.Contains(s.as(role).get("/ui/do/"+address).Body.String(), `name="`+input+`"`) != shown {
+				t.Errorf("%s for the role %s: want the input %s: %v", address, role, input, shown)
+			}
+		}
+	}
+	s.expect(s.as(api.Creator).send("POST", "/ui/do/resize-disk?disk=data", url.Values{"size": {"1M"}, "shrink": {"yes"}}), 303, "/ui/")
+	s.changed("resize data 1048576 false")
 }
 
 func TestRefusedFormKeepsItsInput(t *testing.T) {

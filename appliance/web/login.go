@@ -255,7 +255,7 @@ func (d *dashboard) begin(w http.ResponseWriter, r *http.Request, token string, 
 	who, err := d.Admit(r, token)
 	if err == nil && who.Narrow() { // pages read the whole cluster from the Source, not through the API
 		err = &api.Error{Kind: api.Forbidden, Message: "the dashboard shows the whole cluster, but " + who.Name + " is limited to a part of it",
-			Advice: "use the petal command, or a token that has neither a prefix nor the role replica"}
+			Advice: "use the petal command, or a token that has no prefix, no host and not the role replica"}
 	}
 	if err != nil {
 		if d.People != nil {

@@ -64,9 +64,11 @@ var tokenTable = table[api.Access]{
 		}),
 		textColumn("Role", func(a api.Access) string { return string(a.Role) }).styled("word"),
 		textColumn("Limits", func(a api.Access) string {
-			return listed(textIf(a.Prefix != "", "names that begin with "+a.Prefix), textIf(a.Quota > 0, size(a.Used)+" of "+size(a.Quota)+" used"),
+			return listed(textIf(a.Host != "", "host "+a.Host), textIf(a.Prefix != "", "names that begin with "+a.Prefix),
+				textIf(a.Quota > 0, size(a.Used)+" of "+size(a.Quota)+" used"),
 				textIf(a.KeepFor > 0, "keeps snapshots for "+period(a.KeepFor)), textIf(a.FollowRules, "may change access rules"))
 		}),
+		textColumn("Maker", func(a api.Access) string { return a.Maker }).minor(),
 		timeColumn("Created", func(a api.Access) time.Time { return a.Created }),
 		timeColumn("Expires", func(a api.Access) time.Time { return orZero(a.Expires) }).adding(func(a api.Access) []piece {
 			return plain(textIf(a.Expires == nil, "never"))

@@ -42,7 +42,7 @@ func providerFacts(v *view) *facts {
 		f.show("Provider", plain(p.Issuer), formButton("Change", "set-oidc"), formButton("Remove", "remove-oidc"))
 		f.show("Client", plain(listed(p.ClientID, pick(p.Confidential, "with a secret", "without a secret"))))
 		f.show("Admins", plain(listed(p.AdminGroups...))).show("Operators", plain(listed(p.OperatorGroups...)))
-		f.show("Viewers", plain(listed(p.ViewerGroups...)))
+		f.show("Creators", plain(listed(p.CreatorGroups...))).show("Viewers", plain(listed(p.ViewerGroups...)))
 	}
 	if here := people.RedirectURL(v.r.Host); !slices.Contains(p.RedirectURLs, here) {
 		p.RedirectURLs = append(p.RedirectURLs, here)

@@ -44,6 +44,7 @@ var ownCommands = []commandRow{
 	command.Since(2, edit.forceLink),
 	command.Since(2, command.Batched(edit.filled)),
 
+	command.Since(3, edit.createAccess),
 	command.Since(3, edit.openBrick),
 	command.Since(3, edit.removeBrick),
 	command.Since(3, command.Batched(edit.dropMember)),
@@ -83,6 +84,17 @@ func releaseOfFields(msg proto.Message) uint32 {
 		in6 = len(c.Disk) > 0
 	case *metapb.Access:
 		in4 = logins.HasLimits(c) || c.Role == logins.ReplicaRole
+		in6 = c.Host != "" || c.Maker != "" || c.Role == logins.CreatorRole
+	case *metapb.RemoveAccess:
+		in6 = c.MadeTokens != 0
+	case *metapb.AddUser:
+		in6 = c.Role == logins.CreatorRole
+	case *metapb.ChangeUser:
+		in6 = c.Role == logins.CreatorRole
+	case *metapb.RemoveUser:
+		in6 = c.MadeTokens != 0
+	case *metapb.SetOpenID:
+		in6 = c.MadeTokens != 0 || len(c.Provider.GetCreatorGroups()) > 0
 	case *metapb.Schedule:
 		in4, in5 = c.AtS != 0 || c.Zone != "" || c.LockS != 0, c.Charged || c.Shortens
 	case *metapb.RenameClass:
@@ -209,6 +221,7 @@ func (s *State) Apply(cmd *metapb.Command) (*State, error) {
 	}
 	n.Change = change.Begin(&metapb.Command{UnixMs: cmd.UnixMs}, &n.History, &n.Layout) // the following events have no requester
 	n.disks().CancelOutdatedSalvages(&s.Catalog)
+	n.removeTokensOfFormerHosts(s)
 	n.followPolicies(s)
 	n.layout().SettleDefaultClass()
 	if s.Supports(change.ProtectionAlerts) && cmd.GetAdvanceClock() == nil { // a change that waits has alerted when it was requested

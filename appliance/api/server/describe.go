@@ -11,6 +11,8 @@ import (
 type Operation struct {
 	Method, Path string
 	Role         api.Role // the lowest role that may use it
+	// CreatorFields lists the fields that the role creator may set, if that is the Role. The others need the role operator.
+	CreatorFields []string
 	// Input is a struct. Its fields have the tag path or query, except for the field Body, which is sent as JSON.
 	Input reflect.Type
 	// Answer is the type of the JSON response. It is nil if there is none.
@@ -27,7 +29,7 @@ func Operations(s api.Service) []Operation {
 	}
 	all := make([]Operation, len(r.operations))
 	for i, o := range r.operations {
-		all[i] = Operation{Method: o.method, Path: o.path, Role: o.required, Input: o.input}
+		all[i] = Operation{Method: o.method, Path: o.path, Role: o.required, Input: o.input, CreatorFields: creatorFields[o.pattern()]}
 		if body, ok := o.output.FieldByName(bodyKey); ok && !o.transfer {
 			all[i].Answer = body.Type
 		}

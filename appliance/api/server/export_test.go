@@ -22,6 +22,69 @@ func ScopeFaults(s api.Service) (faults []string, routes int) {
 	return faults, len(all)
 }
 
+// Permits tries each route of a Service, and each field that the role creator or a host might set, with each kind of caller.
+// It returns lines in the format of testdata/permits.txt, and the entries of the tables in permits.go that match nothing.
+func Permits(s api.Service) (lines, stale []string) {
+	known := map[string]bool{}
+	for _, o := range newRouter(http.NewServeMux(), s, "test", onSocket).operations {
+		lowest := func(host string, request reflect.Value) api.Role {
+			for _, role := range []api.Role{viewer, creator, operator, admin, onSocket} {
+				c := &call{operation: o, origin: origin{Caller: api.Caller{Role: role, Host: host}}}
+				if c.checkRule() == nil && c.checkFields(request.Interface()) == nil {
+					return role
+				}
+			}
+			return "-"
+		}
+		request := reflect.New(o.input)
+		role, hostRole := lowest("", request), lowest("web1", request)
+		lines = append(lines, fmt.Sprintf("%s %s %s", role, hostRole, o.pattern()))
+		known[o.pattern()] = true
+		if role != creator && hostRole == "-" {
+			continue
+		}
+		eachRequestField(request.Elem(), func(name string, value reflect.Value) {
+			makeNonZero(value)
+			lines = append(lines, fmt.Sprintf("%s %s %s %s", lowest("", request), lowest("web1", request), o.pattern(), name))
+			value.SetZero()
+			known[o.pattern()+" "+name] = true
+		})
+	}
+	note := func(pattern string, fields []string) {
+		for _, field := range append([]string{""}, fields...) {
+			if entry := strings.TrimSpace(pattern + " " + field); !known[entry] {
+				stale = append(stale, entry)
+			}
+		}
+	}
+	for pattern, fields := range creatorFields {
+		note(pattern, fields)
+	}
+	for pattern, permit := range hostPermits {
+		note(pattern, permit.fields)
+	}
+	return lines, stale
+}
+
+func makeNonZero(v reflect.Value) {
+	switch v.Kind() {
+	case reflect.Bool:
+		v.SetBool(true)
+	case reflect.String:
+		v.SetString("x")
+	case reflect.Pointer: // to a zero, which also asks for a change
+		v.Set(reflect.New(v.Type().Elem()))
+	case reflect.Slice:
+		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
+	case reflect.Map:
+		v.Set(reflect.MakeMap(v.Type()))
+	case reflect.Struct:
+		makeNonZero(v.Field(0))
+	default:
+		v.Set(reflect.ValueOf(1).Convert(v.Type()))
+	}
+}
+
 var (
 	kinds = []Kind{Disk, Exports, Replication, Target, Schedule, Group, Host}
 	// soundsLikeName matches the fields that must not have the tag noName.

@@ -85,6 +85,10 @@ type (
 		Name string `path:"name"`
 		api.DeleteDisk
 	}
+	byRemoval struct {
+		Name string `path:"name"`
+		api.Removal
+	}
 	byDisk struct {
 		Disk string `query:"disk" scope:"disk" doc:"list only the snapshots of this disk"`
 		Name string `query:"name" scope:"-" doc:"without disk: list only the snapshots of this name"`

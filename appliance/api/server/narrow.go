@@ -19,8 +19,47 @@ func narrowed[O any](c *call, out O) O {
 	if !c.Narrow() {
 		return out
 	}
-	v, _ := narrowValue(c.router.scoper.Scope(c.Caller), reflect.ValueOf(out), "")
+	scope := c.router.scoper.Scope(c.Caller)
+	if c.Host != "" {
+		out = hostsPart(scope, out).(O)
+	}
+	v, _ := narrowValue(scope, reflect.ValueOf(out), "")
 	return v.Interface().(O)
+}
+
+// hostsPart hides from the token of a host what it would learn about others through a target that they share. The name of
+// an initiator may be all that protects their disks. A token with a prefix needs none of this, because it sees no such target.
+func hostsPart(scope Scope, v any) any {
+	shown := func(name string) string {
+		if scope.Includes(Host, name) {
+			return name
+		}
+		return hidden
+	}
+	allShown := func(names []string) []string {
+		names = slices.Clone(names)
+		for i, name := range names {
+			names[i] = shown(name)
+		}
+		return names
+	}
+	switch x := v.(type) {
+	case api.Target:
+		x.Initiators = allShown(x.Initiators)
+		x.Users = slices.DeleteFunc(slices.Clone(x.Users), func(u api.CHAPUser) bool { return !scope.Includes(Host, u.For) })
+		x.LUNs = slices.DeleteFunc(slices.Clone(x.LUNs), func(l api.LUN) bool { return !scope.Includes(Disk, l.Disk) })
+		for i, l := range x.LUNs {
+			x.LUNs[i].Initiators = allShown(l.Initiators)
+		}
+		return x
+	case []api.Login:
+		x = slices.Clone(x)
+		for i, l := range x {
+			x[i].Initiator = shown(l.Initiator)
+		}
+		return x
+	}
+	return v
 }
 
 // narrowValue returns a copy of v without the things that are outside the scope. tag is the scope tag of the field

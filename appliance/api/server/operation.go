@@ -2,6 +2,7 @@ package server
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -75,11 +76,12 @@ func register[I, O any](f func(context.Context, *I, *[]string) (*O, error)) hand
 		if route.role == onSocket {
 			op.Description = "On the admin socket only."
 		} else {
+			op.Description = rules.describePermits()
 			op.Security = []map[string][]string{{tokenScheme: {string(route.role)}}}
 		}
 		huma.Register(r.API, op, func(ctx context.Context, in *I) (*O, error) {
 			c := callOf(ctx)
-			if err := c.checkNames(in); err != nil {
+			if err := cmp.Or(c.checkFields(in), c.checkNames(in)); err != nil {
 				return nil, c.end(err)
 			}
 			c.begin(in)

@@ -107,13 +107,14 @@ func TestRoles(t *testing.T) {
 	testenv.SlowRace(t)
 	r := serveRemote(t)
 	changes := map[api.Role][]string{
-		api.Operator: {"CreateDisk", "ChangeDisk", "DeleteDisk", "CreateTarget", "DeleteTarget",
+		api.Creator: {"CreateDisk", "ChangeDisk", "CreateSnapshots", "RestoreTrash"}, // TestPermits checks their fields
+		api.Operator: {"DeleteDisk", "CreateTarget", "DeleteTarget",
 			"MapLUN", "UnmapLUN", "SetACL", "SetCHAP", "SetDiscoveryCHAP", "KillSession",
 			"MaskLUN", "LimitTarget", "RenameTarget", "SetCHAPUser", "ClearCHAP", "ChangeGroup", "DeleteGroup", "ShareDisk",
-			"SetSchedule", "DeleteSchedule", "CreateSnapshots", "DeleteSnapshot", "RollBack", "MaintainNode",
-			"Rebalance", "RebalanceNow", "Throttle", "ScrubNow", "RestoreTrash", "SealDisk"},
+			"SetSchedule", "DeleteSchedule", "DeleteSnapshot", "RollBack", "MaintainNode",
+			"Rebalance", "RebalanceNow", "Throttle", "ScrubNow", "SealDisk"},
 		api.Admin: {"RemoveNode", "DrainNode", "DrainBrick", "RemoveBrick", "ReplaceBrick", "Reload", "SetTrash", "EmptyTrash",
-			"ChangeCluster", "CreateToken", "CreateAccess", "ChangeAccess", "RemoveAccess", "ForceLink", "AcceptLoss", "ChangeScrub"},
+			"ChangeCluster", "CreateToken", "CreateAccess", "ChangeAccess", "RemoveAccessWith", "ForceLink", "AcceptLoss", "ChangeScrub"},
 		onSocket: {"ReportEnd", "Cut", "Revoke"},
 	}
 	for _, role := range []api.Role{api.Viewer, api.Operator, api.Admin} {

@@ -44,7 +44,7 @@ func restoreRoutes(s api.RestoreService) []route {
 				return s.ReadStoredFile(ctx, in.Name, api.StoredFile{Key: in.Key, Version: in.Version, Size: in.Size}, to)
 			}))},
 		{viewer, wholeCluster, "GET /v1/restores", "list restores", plain(s.ListRestores)},
-		{operator, wholeCluster, "POST /v1/restores", "restore backup", body(s.StartRestore)},
+		{creator, wholeCluster, "POST /v1/restores", "restore backup", body(s.StartRestore)},
 		{operator, wholeCluster, "DELETE /v1/restores/{name}", "cancel restore", nameAction(s.CancelRestore)},
 	}
 }

@@ -11,14 +11,14 @@ import (
 )
 
 type route struct {
-	role    api.Role  // the lowest role that may use the operation
+	role    api.Role  // the lowest role that may use the operation; permits.go has the details for creators and hosts
 	scope   scopeRule // what a token with a prefix, or with the role replica, may do
 	pattern string    // method and path
 	summary string    // name in /openapi.json and in the audit log
 	handler handler
 }
 
-const viewer, operator, admin = api.Viewer, api.Operator, api.Admin
+const viewer, creator, operator, admin = api.Viewer, api.Creator, api.Operator, api.Admin
 
 func routes(s api.Service) []route {
 	return slices.Concat(diskRoutes(s), snapshotRoutes(s), targetRoutes(s), hostRoutes(s), nodeRoutes(s), clusterRoutes(s),
@@ -44,9 +44,9 @@ func diskRoutes(s api.Service) []route {
 			disks, err := s.Disks(ctx)
 			return in.Filter(disks), err
 		})},
-		{operator, ofNames, "POST /v1/disks", "create disk", body(s.CreateDisk)},
+		{creator, ofNames, "POST /v1/disks", "create disk", body(s.CreateDisk)},
 		{viewer, orReplica(ofDisk), "GET /v1/disks/{name}", "show disk", name(s.Disk)},
-		{operator, ofDisk, "PATCH /v1/disks/{name}", "change disk", nameBody(s.ChangeDisk)},
+		{creator, ofDisk, "PATCH /v1/disks/{name}", "change disk", nameBody(s.ChangeDisk)},
 		{operator, orReplica(ofDisk), "DELETE /v1/disks/{name}", "delete disk", action(func(ctx context.Context, in *byDeletion) error {
 			return s.DeleteDisk(ctx, in.Name, in.DeleteDisk)
 		})},
@@ -63,7 +63,7 @@ func snapshotRoutes(s api.Service) []route {
 			}
 			return s.Snapshots(ctx, in.Disk)
 		})},
-		{operator, ofNames, "POST /v1/snapshots", "create snapshots", body(s.CreateSnapshots)},
+		{creator, ofNames, "POST /v1/snapshots", "create snapshots", body(s.CreateSnapshots)},
 		{viewer, orReplica(ofDisk), "GET /v1/disks/{name}/snapshots/{snapshot}", "show snapshot",
 			result(func(ctx context.Context, in *bySnapshot) (api.Snapshot, error) {
 				return s.Snapshot(ctx, in.Name, in.Snapshot)
@@ -188,7 +188,9 @@ func clusterRoutes(s api.Service) []route {
 		{viewer, wholeCluster, "GET /v1/access", "list access tokens", plain(s.AccessTokens)},
 		{admin, wholeCluster, "POST /v1/access", "create access token", body(s.CreateAccess)},
 		{admin, wholeCluster, "PATCH /v1/access/{name}", "change access token", nameBody(s.ChangeAccess)},
-		{admin, wholeCluster, "DELETE /v1/access/{name}", "remove access token", nameAction(s.RemoveAccess)},
+		{admin, wholeCluster, "DELETE /v1/access/{name}", "remove access token", action(func(ctx context.Context, in *byRemoval) error {
+			return s.RemoveAccessWith(ctx, in.Name, in.Removal)
+		})},
 		{onSocket, wholeCluster, "POST /v1/cluster/revoke", "revoke all tokens and keys", body(s.Revoke)},
 		{admin, wholeCluster, "PATCH /v1/cluster", "change cluster", body(s.ChangeCluster)},
 	}

@@ -10,9 +10,10 @@ import (
 	"petal/appliance/api"
 )
 
-// A narrow token has a prefix or the role replica. Three things decide what it may do:
+// A narrow token has a prefix, a host or the role replica. Three things decide what it may do:
 //
-//   - The scopeRule of the route determines whether narrow tokens may use the operation at all.
+//   - The scopeRule of the route determines whether narrow tokens may use the operation at all. For the token of a
+//     host, hostPermits does.
 //   - The struct tag "scope" marks the names in the request and the response.
 //   - The Scope, which the Service supplies, determines whether a name belongs to the token.
 //
@@ -86,10 +87,11 @@ func CallerOf(ctx context.Context) api.Caller { return originOf(ctx).Caller }
 
 // checkRule returns an error unless the caller's role and scope permit the operation.
 func (c *call) checkRule() error {
+	if c.Host != "" {
+		return c.checkHostPermit()
+	}
 	if !includes(c.Role, c.required) && !(c.Role == api.Replica && c.rule.replica) {
-		return &api.Error{Kind: api.Forbidden,
-			Message: fmt.Sprintf("%s: this needs the role %s, but %s has the role %s", c.summary, c.required, c.Name, c.Role),
-			Advice:  "`petal auth token create NAME --role " + string(c.required) + "` creates a token with that role"}
+		return NeedsRole(c.summary, c.required, c.Caller)
 	}
 	if c.Narrow() && (!c.rule.open || c.router.scoper == nil) {
 		return NeedsWideToken(c.summary, c.Caller)
@@ -97,14 +99,26 @@ func (c *call) checkRule() error {
 	return nil
 }
 
+// NeedsRole returns the error for a caller who asks for something that needs a higher role.
+func NeedsRole(what string, need api.Role, who api.Caller) *api.Error {
+	advice := "`petal auth token create NAME --role " + string(need) + "` creates a token with that role"
+	if need == creator {
+		advice += "; a program that also deletes disks needs --role operator"
+	}
+	return &api.Error{Kind: api.Forbidden, Advice: advice,
+		Message: fmt.Sprintf("%s: this needs the role %s, but %s has the role %s", what, need, who.Name, who.Role)}
+}
+
 // NeedsWideToken returns the error for a narrow token that asks for something that concerns the whole cluster.
 func NeedsWideToken(what string, who api.Caller) *api.Error {
 	return &api.Error{Kind: api.Forbidden, Message: fmt.Sprintf("%s: this concerns the whole cluster, but %s is limited to %s", what, who.Name, limitOf(who)),
-		Advice: "use a token that was created without --prefix, and with the role viewer, operator or admin"}
+		Advice: "use a token that was created without --prefix or --host, and not with the role replica"}
 }
 
 func limitOf(who api.Caller) string {
 	switch {
+	case who.Host != "":
+		return "host " + who.Host + " and its disks"
 	case who.Role != api.Replica:
 		return fmt.Sprintf("names that begin with %q", who.Prefix)
 	case who.Prefix != "":
@@ -126,6 +140,9 @@ func (c *call) checkNames(in any) error {
 			return nil
 		case onlyWide, "":
 			return NeedsWideToken(c.summary+" with the field "+strings.ToLower(field.Name), c.Caller)
+		}
+		if c.Host != "" && Kind(tag) == hostPermits[c.pattern()].adds {
+			return nil
 		}
 		return c.checkName(scope, Kind(tag), text)
 	})
@@ -155,6 +172,12 @@ func (c *call) checkName(scope Scope, kind Kind, text string) error {
 func outside(who api.Caller, kind Kind, name string) error {
 	noun, advice := string(kind), "use a name with that prefix, or another token"
 	switch {
+	case who.Host != "" && kind == Disk:
+		advice = fmt.Sprintf("`petal host show %s` lists its disks; an operator can give it another with `petal host set %[1]s --add-disk DISK`", who.Host)
+	case who.Host != "" && kind == Group:
+		noun, advice = "host", "name host "+who.Host+", or use another token"
+	case who.Host != "":
+		advice = "use another token"
 	case who.Role == api.Replica && strings.HasPrefix(name, who.Prefix):
 		return &api.Error{Kind: api.Forbidden, Message: fmt.Sprintf("disk %q: it is not a replica of %s, or was taken over", name, who.Name),
 			Advice: fmt.Sprintf("choose another name; or, in the cluster that has the disk, run `petal replicate yield %s` unless it is a replica, "+

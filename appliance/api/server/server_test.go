@@ -184,8 +184,8 @@ func (r *recorder) Revoke(_ context.Context, x api.Revoke) (api.Revocation, erro
 func (r *recorder) ChangeCluster(_ context.Context, c api.ClusterChange) (api.Cluster, error) {
 	return api.Cluster{ID: "c"}, r.note("ChangeCluster", c)
 }
-func (r *recorder) RemoveAccess(_ context.Context, name string) error {
-	return r.note("RemoveAccess", name)
+func (r *recorder) RemoveAccessWith(_ context.Context, name string, x api.Removal) error {
+	return r.note("RemoveAccessWith", name, x)
 }
 func (r *recorder) Links(context.Context) ([]api.Link, error) {
 	return []api.Link{aLink}, r.note("Links")
@@ -337,7 +337,8 @@ func requests() []invocation {
 		{"AccessTokens", nil, []api.Access{anAccess}},
 		{"ChangeAccess", []any{"ci", api.AccessChange{Quota: new(uint64(1 << 40))}}, anAccess},
 		{"CreateAccess", []any{api.NewAccess{Name: "ci", Role: api.Operator, Seconds: 60}}, anAccess},
-		{"RemoveAccess", []any{odd}, nil},
+		{"RemoveAccessWith", []any{odd, api.Removal{}}, nil},
+		{"RemoveAccessWith", []any{odd, api.Removal{MadeTokens: api.KeepMade}}, nil},
 		{"Revoke", []any{api.Revoke{Confirm: true}}, api.Revocation{Revoked: true}},
 		{"ChangeCluster", []any{api.ClusterChange{TimeScale: 2.5}}, api.Cluster{ID: "c"}},
 		{"Links", nil, []api.Link{aLink}},

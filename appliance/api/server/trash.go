@@ -11,7 +11,7 @@ func trashRoutes(s api.TrashService) []route {
 		{viewer, wholeCluster, "GET /v1/trash", "show trash", plain(s.Trash)},
 		{admin, wholeCluster, "PUT /v1/trash", "set trash", body(s.SetTrash)},
 		{viewer, ofNames, "GET /v1/trash/entries", "list trash entries", plain(s.TrashEntries)},
-		{operator, ofDisk, "POST /v1/trash/entries/{name}/restore", "restore trash entry", nameBody(s.RestoreTrash)},
+		{creator, ofDisk, "POST /v1/trash/entries/{name}/restore", "restore trash entry", nameBody(s.RestoreTrash)},
 		{admin, ofDisk, "DELETE /v1/trash/entries/{name}", "delete trash entry", name(s.EmptyTrash)},
 		{admin, wholeCluster, "DELETE /v1/trash/entries", "empty trash", plain(func(ctx context.Context) (api.Emptied, error) {
 			return s.EmptyTrash(ctx, "")

@@ -12,11 +12,15 @@ func userRoutes(s api.UserService) []route {
 		{admin, wholeCluster, "GET /v1/users", "list users", plain(s.ListUsers)},
 		{admin, wholeCluster, "POST /v1/users", "add user", body(s.AddUser)},
 		{admin, wholeCluster, "PATCH /v1/users/{name}", "change user", nameBody(s.ChangeUser)},
-		{admin, wholeCluster, "DELETE /v1/users/{name}", "remove user", nameAction(s.RemoveUser)},
+		{admin, wholeCluster, "DELETE /v1/users/{name}", "remove user", action(func(ctx context.Context, in *byRemoval) error {
+			return s.RemoveUser(ctx, in.Name, in.Removal)
+		})},
 		{onSocket, wholeCluster, "POST /v1/login-links", "create login link", plain(s.CreateLoginLink)},
 		{admin, wholeCluster, "GET /v1/oidc", "show oidc provider", plain(s.OIDCProvider)},
 		{admin, wholeCluster, "PATCH /v1/oidc", "set oidc provider", body(s.SetOIDCProvider)},
-		{admin, wholeCluster, "DELETE /v1/oidc", "remove oidc provider", plainAction(s.RemoveOIDCProvider)},
+		{admin, wholeCluster, "DELETE /v1/oidc", "remove oidc provider", action(func(ctx context.Context, in *api.Removal) error {
+			return s.RemoveOIDCProvider(ctx, *in)
+		})},
 	}
 }
 

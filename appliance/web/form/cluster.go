@@ -119,8 +119,9 @@ var accessRows = []row{
 		command: "petal auth token create {name}", next: "tokens",
 		about: "A token lets a program use the API, or the command petal from another machine.",
 		fields: []field{nameField,
-			{key: "role", label: "Role", help: "A viewer reads. An operator manages disks, targets and snapshots. An admin also manages nodes and access. " +
-				"replica is for another cluster that replicates to this one."},
+			{key: "role", label: "Role", help: rolesHelp + " replica is for another cluster that replicates to this one."},
+			{key: "host", label: "Only for the host", pick: "host", none: "None: the token is not for a host",
+				help: "The token reaches only the disks and the secret of this host. The role viewer is enough for petal attach."},
 			{key: "seconds", label: "Expires after", flag: "expires", help: "Such as 90d. If empty, it never expires."},
 			{key: "prefix", label: "Prefix", rare: true, help: "The token may use only the disks and targets whose names begin with this text."},
 			rarely(quotaField), keepForField, followField},
@@ -129,5 +130,5 @@ var accessRows = []row{
 		command: "petal auth token set {token}", fields: []field{quotaField, keepForField, followField}, done: "The limits of token {token} were changed."},
 	{name: "remove-token", route: "DELETE /v1/access/{name}", label: "Revoke", title: "Revoke {token}", primary: true,
 		command: "petal auth token remove {token}",
-		confirm: "{token}", about: "All logins and transfers that use the token end.", done: "Token {token} was revoked."},
+		confirm: "{token}", about: "All logins and transfers that use the token end.", fields: []field{madeTokensField}, done: "Token {token} was revoked."},
 }

@@ -76,15 +76,16 @@ func newDiskFields(none string, own ...field) []field {
 			help: "It is created if necessary. If empty, the disk gets a target of its own."},
 		field{key: "lun", label: lunField.label, help: lunField.help, rare: true},
 		labelsField,
-		field{key: "no_export", label: "Do not export it yet", rare: true},
+		noExportField,
 		field{key: "read_only", label: "Read-only", rare: true},
 		field{key: "write_back", label: "Acknowledge writes before they are durable", rare: true,
 			help: "Only for the scheme stripe. A crash loses the writes that hosts have not flushed."})
 }
 
 var (
-	openField  = field{key: "open", label: "Open to every host", rare: true}
-	afterADisk = []Link{{"Take snapshots on a schedule", "do/set-schedule?name={name}&disk={name}"}}
+	noExportField = field{key: "no_export", label: "Do not export it yet", rare: true}
+	openField     = field{key: "open", label: "Open to every host", rare: true}
+	afterADisk    = []Link{{"Take snapshots on a schedule", "do/set-schedule?name={name}&disk={name}"}}
 )
 
 const (

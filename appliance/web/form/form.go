@@ -26,6 +26,9 @@ type Link struct {
 	Path  string // relative to the dashboard's root, with the query
 }
 
+// ShowsScript reports whether the link leads to the script of a host, which holds a secret.
+func (l Link) ShowsScript() bool { return strings.HasSuffix(l.Path, scriptParameter) }
+
 // Form is a task with its subjects and values, for the duration of one request.
 type Form struct {
 	Task *Task

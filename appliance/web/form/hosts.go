@@ -7,8 +7,9 @@ import (
 )
 
 const (
-	changeHost = "PATCH /v1/hosts/{name}"
-	withScript = "host?name={host}&script=1"
+	changeHost      = "PATCH /v1/hosts/{name}"
+	scriptParameter = "&script=1"
+	withScript      = "host?name={host}" + scriptParameter
 )
 
 // SystemNames has the display name of each value of api.Host.System.

@@ -2,9 +2,15 @@ package form
 
 import "petal/appliance/api"
 
+const rolesHelp = "A viewer reads. A creator also creates, grows, snapshots and restores disks. " +
+	"An operator also deletes and exports them, and manages hosts and protection. An admin also manages nodes and access."
+
 var (
+	madeTokensField = field{key: "made_tokens", label: "Access tokens that it has made", none: "Refuse if there are any",
+		help:     "This includes the tokens that those have made. The page of the tokens shows the maker of each.",
+		captions: map[string]string{api.RemoveMade: "Revoke them too", api.KeepMade: "Keep them"}}
 	userRoleField = field{key: "role", label: "Role", required: true,
-		help: "A viewer reads. An operator manages disks, targets and snapshots. An admin also manages nodes and access."}
+		help: rolesHelp}
 	passwordField = field{key: "password", label: "Password", required: true, help: "At least 12 characters. The user can change it after logging in."}
 )
 
@@ -23,7 +29,7 @@ var peopleRows = []row{
 		done: "User {user} has a new password."},
 	{name: "remove-user", route: "DELETE /v1/users/{name}", label: "Remove", title: "Remove {user}",
 		command: "petal auth user remove {user}", confirm: "{user}",
-		about: "The user's logins end on all nodes. Access tokens that the user has created stay valid.", done: "User {user} was removed."},
+		about: "The user's logins end on all nodes.", fields: []field{madeTokensField}, done: "User {user} was removed."},
 
 	{name: "set-oidc", route: "PATCH /v1/oidc", label: "Set up OpenID Connect", button: "Save", command: "petal auth oidc set", next: "users",
 		about: "First register petal at the provider as a web application, with the redirect URLs from the page Users.\n" +
@@ -31,13 +37,13 @@ var peopleRows = []row{
 		fields: []field{{key: "issuer", label: "Issuer", required: true, help: "Such as https://login.example.com/realms/staff."},
 			{key: "client_id", label: "Client ID", required: true},
 			{key: "client_secret", label: "Client secret", help: "If it is empty, the stored one stays. Give it again if the issuer or the CA changes."},
-			groupsField("admin"), groupsField("operator"), groupsField("viewer"),
+			groupsField("admin"), groupsField("operator"), groupsField("creator"), groupsField("viewer"),
 			{key: "groups_claim", label: "Claim with the groups", rare: true, help: "Such as roles or realm_access.roles. The default is groups."},
 			{key: "scopes", label: "Scopes", rare: true, help: "Besides openid. The default is profile, email, and groups if the provider offers it."},
 			{key: "public", label: "The client has no secret", help: "A stored secret is deleted.", rare: true}, authorityField},
 		done: "The login page of every node offers the provider."},
 	{name: "remove-oidc", route: "DELETE /v1/oidc", label: "Remove the OpenID provider", button: "Remove", command: "petal auth oidc remove", next: "users",
-		confirm: "yes", about: "All logins through the provider end.", done: "The OpenID provider was removed."},
+		confirm: "yes", about: "All logins through the provider end.", fields: []field{madeTokensField}, done: "The OpenID provider was removed."},
 
 	{name: "set-webhook", route: "PUT /v1/notify/webhook", label: "Set the webhook", button: "Save",
 		command: "petal cluster notify webhook", next: "notifications",

@@ -103,6 +103,30 @@ func (t *Task) Destructive() bool { return t.confirm != "" }
 // Primary reports whether the form is among the most common ones for its subject.
 func (t *Task) Primary() bool { return t.primary }
 
+// creatorsSet reports whether the role creator may set a field.
+func (t *Task) creatorsSet(f field) bool { return slices.Contains(t.op.CreatorFields, f.key) }
+
+// suitsCreators reports whether the role creator can do anything with a form whose route it may use.
+func (t *Task) suitsCreators() bool {
+	barred := func(f field) bool { return (f.required || f.initial != "") && !t.creatorsSet(f) }
+	return slices.ContainsFunc(t.inputs, t.creatorsSet) && !slices.ContainsFunc(slices.Concat(t.inputs, t.hidden), barred)
+}
+
+// As returns the task without the inputs that a role may not set.
+func (t *Task) As(role api.Role) *Task {
+	if role != api.Creator || t.Role != api.Creator {
+		return t
+	}
+	own := *t
+	own.inputs = slices.DeleteFunc(slices.Clone(t.inputs), func(f field) bool { return !t.creatorsSet(f) })
+	for i, f := range own.inputs {
+		if f.key == "host" && t.op.Path == "/v1/disks" { // the role has no other way to export a new disk
+			own.inputs[i].none = "None: only with \"" + noExportField.label + "\""
+		}
+	}
+	return &own
+}
+
 // Catalog holds the forms for the operations that a node offers. It is immutable.
 type Catalog struct {
 	Tasks      []*Task // in the order of the table
@@ -140,6 +164,9 @@ func NewCatalog(operations []server.Operation) *Catalog {
 			}
 			t := &Task{Name: r.name, Label: r.label, Section: s.heading, Role: op.Role, row: r, catalog: c, op: op}
 			t.derive(func(key string) bool { return adopter[r.route] == r.name && !slices.Contains(mentioned[r.route], key) })
+			if t.Role == api.Creator && !t.suitsCreators() {
+				t.Role = api.Operator
+			}
 			c.Tasks = append(c.Tasks, t)
 		}
 	}

@@ -125,6 +125,7 @@ const (
 // The features of petal 0.5.
 const (
 	ProtectionAlerts Feature = 6 // a command that reduces the protection of a disk logs an event
+	TokenMakers      Feature = 6 // access tokens record their makers and can be bound to a host, and there is the role creator
 	FullBricks       Feature = 6 // the state records that a brick has failed only for lack of space
 	LastingRepairs   Feature = 6 // whatever a kept copy can repair stays repairable through merges, conversions and further losses
 	ProvenTransfers  Feature = 6 // only a transfer can label a disk as its own; such a disk bypasses the trash, and its rename can demand its contents

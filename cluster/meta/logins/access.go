@@ -1,6 +1,7 @@
 package logins
 
 import (
+	"cmp"
 	"crypto/subtle"
 	"fmt"
 	"regexp"
@@ -22,7 +23,9 @@ type Access struct {
 	Authority [32]byte // SHA-256 of the CA certificate that the token's holder trusts
 	Created   time.Time
 	Expires   time.Time // zero if the token never expires
+	Maker     Maker
 
+	Host   string // if not empty, the token is limited to this host, and is removed with it
 	Prefix string // if not empty, the token is limited to the names that begin with it
 	Quota  uint64 // limit for QuotaUsed, in bytes; 0 means no limit
 
@@ -34,13 +37,17 @@ type Access struct {
 // ReplicaRole is the role of a token with which another cluster sends replicas.
 const ReplicaRole = "replica"
 
+// CreatorRole is the role that adds disks and snapshots, and takes nothing away. It needs change.TokenMakers.
+const CreatorRole = "creator"
+
 // Expired reports whether the token is no longer valid at the time now.
 func (a Access) Expired(now time.Time) bool { return !a.Expires.IsZero() && !now.Before(a.Expires) }
 
-// Limits of access tokens. MaxAccess is their greatest number.
+// Limits of access tokens.
 const (
-	MaxAccess = 256
-	maxRole   = 32
+	MaxAccess     = 256  // tokens that are not bound to a host
+	MaxHostAccess = 1024 // tokens that are; every host can have one
+	maxRole       = 32
 	// maxPrefix is short enough that the names of a disk's temporary disks also have the prefix.
 	maxPrefix  = 32
 	maxKeepFor = 366 * 24 * time.Hour
@@ -74,8 +81,8 @@ func (s *Accounts) ReplicaToken(name string) (_ Access, ok bool) {
 // AccessThing names an access token for change.Error.Thing.
 func AccessThing(name string) string { return fmt.Sprintf("access token %q", name) }
 
-// createAccess adds a token. It replaces an expired token of the same name.
-func (n Edit) createAccess(c *metapb.Access) error {
+// CreateAccess adds a token. It replaces an expired token of the same name. The caller checks the token's host.
+func (n Edit) CreateAccess(c *metapb.Access) error {
 	a, err := accessOf(c)
 	if err != nil {
 		return err
@@ -93,11 +100,8 @@ func (n Edit) createAccess(c *metapb.Access) error {
 		return change.Refuse(change.ErrInvalid, AccessThing(a.Name), "its expiry time is in the past", "choose a longer lifetime")
 	case had && !old.Expired(a.Created) || known:
 		return change.Refuse(change.ErrExists, AccessThing(a.Name), "", "choose another name, or remove the existing token: `petal auth token remove`")
-	case !had && n.access.Len() >= MaxAccess:
-		return change.Refuse(change.ErrInUse, "access tokens", fmt.Sprintf("the limit of %d is reached", n.access.Len()),
-			"remove tokens that you no longer need; `petal auth token list` shows them")
 	}
-	if err := a.checkLimits(); err != nil {
+	if err := cmp.Or(n.checkRoomFor(a), a.checkLimits(), n.checkMaker(a)); err != nil {
 		return err
 	}
 	n.access.Set(a.Name, a)
@@ -105,9 +109,33 @@ func (n Edit) createAccess(c *metapb.Access) error {
 	return nil
 }
 
+// checkRoomFor counts the tokens of hosts separately from the others.
+func (s *Accounts) checkRoomFor(a Access) error {
+	what, limit := "access tokens", MaxAccess
+	if a.Host != "" {
+		what, limit = "access tokens of hosts", MaxHostAccess
+	}
+	others := 0
+	for name, other := range s.access.All() {
+		if name != a.Name && (other.Host == "") == (a.Host == "") {
+			others++
+		}
+	}
+	if others >= limit {
+		return change.Refuse(change.ErrInUse, what, fmt.Sprintf("the limit of %d is reached", limit),
+			"remove tokens that you no longer need; `petal auth token list` shows them")
+	}
+	return nil
+}
+
 func (a Access) checkLimits() error {
 	thing, replica := AccessThing(a.Name), a.Role == ReplicaRole
 	switch {
+	case a.Host != "" && a.Role != "viewer" && a.Role != CreatorRole:
+		return change.Refuse(change.ErrInvalid, thing, "the token of a host cannot have the role "+a.Role,
+			"the role viewer is enough to attach the host's disks; the role creator can also create, grow and snapshot them")
+	case a.Host != "" && (a.Prefix != "" || a.Quota != 0):
+		return change.Refuse(change.ErrInvalid, thing, "the token of a host cannot have a prefix or a quota", "omit these options, or --host")
 	case a.Prefix != "" && (len(a.Prefix) > maxPrefix || !change.IsName(a.Prefix)):
 		return change.Refuse(change.ErrInvalid, thing, fmt.Sprintf("%q is not a valid prefix", a.Prefix),
 			fmt.Sprintf("use 1 to %d of a-z, 0-9, '-', '_' and '.', beginning with a letter or digit", maxPrefix))
@@ -124,6 +152,9 @@ func (a Access) checkLimits() error {
 
 // limitsText describes the limits of a token for an event. The result is empty, or begins with a comma.
 func (a Access) limitsText() (text string) {
+	if a.Host != "" {
+		text += ", for host " + a.Host
+	}
 	if a.Prefix != "" {
 		text += ", prefix " + a.Prefix
 	}
@@ -164,12 +195,31 @@ func (n Edit) changeAccess(c *metapb.ChangeAccess) error {
 
 func (n Edit) removeAccess(c *metapb.RemoveAccess) error {
 	name := c.GetName()
-	if _, had := n.access.Find(name); !had {
+	a, had := n.access.Find(name)
+	if !had {
 		return change.Refuse(change.ErrNotFound, AccessThing(name), "", "see `petal auth token list`")
 	}
+	n.dropAccess(name, "")
+	return n.settleMade(AccessThing(name), TokenMaker(name).is, a.Maker, c.MadeTokens)
+}
+
+// dropAccess removes a token. The reason completes the event; it is empty, or begins with a comma.
+func (n Edit) dropAccess(name, reason string) {
 	n.access.Remove(name)
-	n.Log("access.removed", change.AboutName("token", name), "removed access token %s", name)
-	return nil
+	n.Log("access.removed", change.AboutName("token", name), "removed access token %s%s", name, reason)
+}
+
+// RemoveHostTokens removes the tokens of the hosts for which gone returns true.
+func (n Edit) RemoveHostTokens(gone func(host string) bool) {
+	var ended []Access
+	for _, a := range n.access.All() {
+		if a.Host != "" && gone(a.Host) {
+			ended = append(ended, a)
+		}
+	}
+	for _, a := range ended {
+		n.dropAccess(a.Name, ", together with host "+a.Host)
+	}
 }
 
 func accessOf(p *metapb.Access) (a Access, err error) {
@@ -178,7 +228,7 @@ func accessOf(p *metapb.Access) (a Access, err error) {
 			len(p.Hash), len(p.Authority)), "")
 	}
 	return Access{Name: p.Name, Role: p.Role, Hash: storedHash(p, [32]byte(p.Hash)), Authority: [32]byte(p.Authority),
-		Created: conv.Time(p.CreatedMs), Expires: conv.Time(p.ExpiresMs),
+		Created: conv.Time(p.CreatedMs), Expires: conv.Time(p.ExpiresMs), Maker: Maker(p.Maker), Host: p.Host,
 		Prefix: p.Prefix, Quota: p.Quota, KeepFor: keepForOf(p.KeepForS), FollowRules: p.FollowRules}, nil
 }
 
@@ -189,7 +239,7 @@ func keepForOf(seconds uint64) time.Duration {
 // Command returns the command that creates the token.
 func (a Access) Command() *metapb.Access {
 	p := &metapb.Access{Name: a.Name, Role: a.Role, Authority: a.Authority[:], CreatedMs: conv.Millis(a.Created), ExpiresMs: conv.Millis(a.Expires),
-		Prefix: a.Prefix, Quota: a.Quota, KeepForS: uint64(a.KeepFor / time.Second), FollowRules: a.FollowRules}
+		Prefix: a.Prefix, Quota: a.Quota, KeepForS: uint64(a.KeepFor / time.Second), FollowRules: a.FollowRules, Maker: string(a.Maker), Host: a.Host}
 	hash := storedHash(p, a.Hash)
 	p.Hash = hash[:]
 	return p
@@ -197,7 +247,7 @@ func (a Access) Command() *metapb.Access {
 
 // HasLimits reports whether a token has any of the limits that petal 0.2 would ignore.
 func HasLimits(p *metapb.Access) bool {
-	return p.Prefix != "" || p.Quota != 0 || p.KeepForS != 0 || p.FollowRules
+	return p.Prefix != "" || p.Quota != 0 || p.KeepForS != 0 || p.FollowRules || p.Host != ""
 }
 
 // storedHash converts between the hash of a token and the form in which p stores it. A token with limits stores the

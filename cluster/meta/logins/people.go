@@ -62,7 +62,12 @@ type OpenID struct {
 	GroupsClaim string
 	Stamp       Stamp // changes with every setting that affects who a person is, or which groups the person has
 
-	AdminGroups, OperatorGroups, ViewerGroups []string
+	AdminGroups, OperatorGroups, CreatorGroups, ViewerGroups []string
+}
+
+// Groups returns all groups that have a role.
+func (x *OpenID) Groups() []string {
+	return slices.Concat(x.AdminGroups, x.OperatorGroups, x.CreatorGroups, x.ViewerGroups)
 }
 
 // The limits for People.
@@ -155,7 +160,7 @@ func (n Edit) removeUser(c *metapb.RemoveUser) error {
 	}
 	n.people.users.Remove(c.Name)
 	n.Log("user.removed", change.AboutName("user", c.Name), "removed user %s", c.Name)
-	return nil
+	return n.settleMade(userThing(c.Name), UserMaker(c.Name).is, "", c.MadeTokens)
 }
 
 // createLoginLink adds a link. It drops the expired links, and the oldest one if there are too many.
@@ -190,15 +195,19 @@ func (n Edit) setOpenID(c *metapb.SetOpenID) error {
 	case x == nil:
 		n.people.OpenID = nil
 		n.Log("user.provider-removed", change.About{}, "removed the OpenID provider %s", old.Issuer)
-		return nil
+		return n.settleMade(thing, Maker.isOpenID, "", c.MadeTokens)
 	case x.Issuer == "" || x.ClientID == "" || x.size() > maxOpenIDBytes:
 		return change.Refuse(change.ErrInvalid, thing, "its settings are incomplete or too long", "see `petal auth oidc set --help`")
 	}
 	if err := n.people.checkRevocations(c.Revocations); err != nil {
 		return err
 	}
-	n.Log("user.provider-set", change.About{}, "people can log in through the OpenID provider %s; groups of admins: %q, of operators: %q, of viewers: %q",
-		x.Issuer, x.AdminGroups, x.OperatorGroups, x.ViewerGroups)
+	creators := ""
+	if len(x.CreatorGroups) > 0 {
+		creators = fmt.Sprintf(", of creators: %q", x.CreatorGroups)
+	}
+	n.Log("user.provider-set", change.About{}, "people can log in through the OpenID provider %s; groups of admins: %q, of operators: %q%s, of viewers: %q",
+		x.Issuer, x.AdminGroups, x.OperatorGroups, creators, x.ViewerGroups)
 	x.Stamp = Stamp(n.LastEvent())
 	if old != nil && old.Issuer == x.Issuer && old.ClientID == x.ClientID && old.GroupsClaim == x.GroupsClaim && bytes.Equal(old.CA, x.CA) {
 		x.Stamp = old.Stamp
@@ -208,7 +217,7 @@ func (n Edit) setOpenID(c *metapb.SetOpenID) error {
 }
 
 func (x *OpenID) size() int {
-	texts := slices.Concat(x.Scopes, x.AdminGroups, x.OperatorGroups, x.ViewerGroups, []string{x.Issuer, x.ClientID, x.GroupsClaim})
+	texts := slices.Concat(x.Scopes, x.Groups(), []string{x.Issuer, x.ClientID, x.GroupsClaim})
 	return len(strings.Join(texts, " ")) + len(x.Secret) + len(x.CA)
 }
 
@@ -222,7 +231,7 @@ func (x *OpenID) Encode() *metapb.OpenID {
 		return nil
 	}
 	return &metapb.OpenID{Issuer: x.Issuer, ClientId: x.ClientID, EncryptedSecret: x.Secret, Ca: x.CA, Scopes: x.Scopes, GroupsClaim: x.GroupsClaim,
-		Stamp: uint64(x.Stamp), AdminGroups: x.AdminGroups, OperatorGroups: x.OperatorGroups, ViewerGroups: x.ViewerGroups}
+		Stamp: uint64(x.Stamp), AdminGroups: x.AdminGroups, OperatorGroups: x.OperatorGroups, CreatorGroups: x.CreatorGroups, ViewerGroups: x.ViewerGroups}
 }
 
 func openIDOf(p *metapb.OpenID) *OpenID {
@@ -230,7 +239,7 @@ func openIDOf(p *metapb.OpenID) *OpenID {
 		return nil
 	}
 	return &OpenID{Issuer: p.Issuer, ClientID: p.ClientId, Secret: p.EncryptedSecret, CA: p.Ca, Scopes: p.Scopes, GroupsClaim: p.GroupsClaim,
-		Stamp: Stamp(p.Stamp), AdminGroups: p.AdminGroups, OperatorGroups: p.OperatorGroups, ViewerGroups: p.ViewerGroups}
+		Stamp: Stamp(p.Stamp), AdminGroups: p.AdminGroups, OperatorGroups: p.OperatorGroups, CreatorGroups: p.CreatorGroups, ViewerGroups: p.ViewerGroups}
 }
 
 // encode returns nil if there is nothing to store, as in the states of older releases.

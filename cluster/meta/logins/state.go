@@ -25,7 +25,6 @@ type Edit struct {
 // Commands returns the commands that this part applies by itself. Package meta applies those that need more parts.
 func Commands() []command.Row[Edit] {
 	return []command.Row[Edit]{
-		command.Since(3, Edit.createAccess),
 		command.Since(3, Edit.removeAccess),
 		command.Since(3, Edit.setDelivery),
 
