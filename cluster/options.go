@@ -59,8 +59,8 @@ type Options struct {
 	ResyncRate int64
 	// ColdAfter is the interval at which data written to parity disks is sealed. 0 means DefaultColdAfter.
 	ColdAfter time.Duration
-	// InitialTrash, if not 0, turns the trash on with this time if the cluster is new; see State.InitialTrash.
-	InitialTrash time.Duration
+	// InitialTrash, if not nil, becomes the time of a trash that has never been set. The time 0 turns it off for good.
+	InitialTrash *time.Duration
 	// Loops runs the bricks and the connections to other nodes. If it is nil, they use goroutines.
 	Loops *loop.Group
 	// Listener replaces Listen, and Dial replaces net.Dial, so that a demonstration can partition the

@@ -79,7 +79,7 @@ func newHollowClusterWith(t *testing.T, scheme string, nodes, bricks int, links 
 	}
 	c := &hollowCluster{memCluster: newMemClusterWith(t, nodes, 1, func(_ int, o *Options) {
 		hollowBricks(o, bricks, journal)
-		o.ColdAfter, o.InitialTrash = hollowColdAfter, hollowTrash
+		o.ColdAfter, o.InitialTrash = hollowColdAfter, new(hollowTrash)
 	})}
 	c.load = newLoadOn(c.memCluster, links)
 	c.must(c.nodes[0].Submit(t.Context(), &metapb.CreateDisk{Id: []byte{15: 2}, Name: "big", Size: 1 << 50, BlockSize: 4096, Links: links, Scheme: scheme}))

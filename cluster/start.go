@@ -85,23 +85,20 @@ func (n *Node) requestIncarnation(cmd *metapb.Start, bricks []*openingBrick) {
 	})
 }
 
-// turnTrashOn applies Options.InitialTrash to a new cluster, and then calls next. The node must not serve before that,
-// because a cluster is no longer new once it has a disk.
+// turnTrashOn applies Options.InitialTrash, and then calls next. The node must not serve before that, because a deletion
+// would be final.
 func (n *Node) turnTrashOn(s *meta.State, next func()) {
-	cmd := s.InitialTrash(n.opt.InitialTrash)
+	cmd := n.initialTrash(s)
 	if cmd == nil {
 		next()
 		return
 	}
 	n.ProposeAsync(cmd, func(_ *meta.State, err error) {
-		if errors.Is(err, change.ErrNoQuorum) { // an administrator may set the trash meanwhile
+		if errors.Is(err, change.ErrNoQuorum) {
 			n.retry(err, func() { n.turnTrashOn(n.State(), next) })
 			return
 		}
-		if err != nil {
-			n.opt.Log.Warn("the trash was not turned on; use `petal disk trash set`", "error", err)
-		}
-		next()
+		next() // after any other error, trashJob tries again
 	})
 }
 

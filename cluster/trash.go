@@ -32,10 +32,21 @@ func (n *Node) expiredTrashItems() (items []job.Item) {
 		cmd := meta.Command(disks.EmptyTrash(metapb.EmptyTrash_EXPIRED, expired))
 		items = append(items, n.proposalItem("expired", "the removal of expired entries from the trash", cmd))
 	}
+	if cmd := n.initialTrash(s); cmd != nil { // an upgrade can also end with the removal of the last old node
+		items = append(items, n.proposalItem("initial", "the first setting of the trash", cmd))
+	}
 	if s.TrashChangeDue(now) {
 		items = append(items, n.proposalItem("settings", "the change of the trash's settings", meta.Command(&metapb.ShortenTrash{})))
 	}
 	return items
+}
+
+// initialTrash returns the command that applies Options.InitialTrash, or nil if none is due.
+func (n *Node) initialTrash(s *meta.State) *metapb.Command {
+	if n.opt.InitialTrash == nil {
+		return nil
+	}
+	return s.InitialTrash(*n.opt.InitialTrash)
 }
 
 // crowdedTrashItems returns an item for each brick of this node that is beyond disks.TrashPercent. The item removes

@@ -19,7 +19,7 @@ import (
 type trashCluster struct{ *memCluster }
 
 func newTrashCluster(t *testing.T, nodes int, keep time.Duration, capacity int64) trashCluster {
-	return trashCluster{newMemClusterWith(t, nodes, 1, func(_ int, o *Options) { o.InitialTrash, o.Bricks[0].Capacity = keep, capacity })}
+	return trashCluster{newMemClusterWith(t, nodes, 1, func(_ int, o *Options) { o.InitialTrash, o.Bricks[0].Capacity = &keep, capacity })}
 }
 
 func (c trashCluster) must(err error) {
@@ -88,7 +88,7 @@ func TestTrashOnFullPeer(t *testing.T) {
 	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		c := trashCluster{newMemClusterWith(t, 2, 1, func(i int, o *Options) {
-			o.InitialTrash, o.Bricks[0].Capacity = time.Hour, []int64{256 << 20, 90 << 20}[i] // about 8 MiB of the second brick are usable
+			o.InitialTrash, o.Bricks[0].Capacity = new(time.Hour), []int64{256 << 20, 90 << 20}[i] // about 8 MiB of the second brick are usable
 		})}
 		n, small := c.nodes[0], c.nodes[1].Status().Bricks[0]
 		room := small.Total - small.Kept
@@ -152,18 +152,35 @@ func TestTrashOutlivesRestarts(t *testing.T) {
 	})
 }
 
-// TestTrashIsOnBeforeServing checks that the trash of a new cluster is on when its node becomes ready. The first disk
-// would otherwise keep it off.
+// TestTrashIsOnBeforeServing checks that the trash of a new cluster is on when its node becomes ready. A deletion
+// would otherwise be final.
 func TestTrashIsOnBeforeServing(t *testing.T) {
 	testenv.PastLoss(t)
 	virtual(t, func(t *testing.T) {
 		c := &memCluster{t: t, net: newMemNet(), began: time.Now()}
-		c.addMachine(1, func(_ int, o *Options) { o.InitialTrash = time.Hour })
+		c.addMachine(1, func(_ int, o *Options) { o.InitialTrash = new(time.Hour) })
 		c.open(0)
 		n := c.nodes[0]
 		defer n.Close(t.Context())
 		if <-n.Ready(); n.State().InitialTrash(time.Hour) != nil {
 			t.Errorf("the trash is still off; error %v", n.Failed())
+		}
+	})
+}
+
+// TestTrashOfExistingCluster checks that a cluster that has disks, and whose trash has never been set, turns it on.
+func TestTrashOfExistingCluster(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		c := trashCluster{newMemClusterWith(t, 1, 1, func(int, *Options) {})}
+		_, err := c.fill("data", placement.ChunkSize)
+		c.must(err)
+		c.kill(0)
+		c.nodes[0].opt.InitialTrash = new(time.Hour)
+		c.open(0)
+		c.leased(0)
+		c.must(c.nodes[0].DeleteDisk(t.Context(), "data", false, false))
+		if got := fmt.Sprint(c.entries()); got != "[data~1]" {
+			t.Errorf("the trash holds %s", got)
 		}
 	})
 }

@@ -52,6 +52,7 @@ const (
 	DefaultPortalGroup  = 1
 	DefaultResyncRate   = 1 << 30 // bytes per second
 	DefaultColdAfter    = 4 * time.Hour
+	DefaultTrash        = 24 * time.Hour
 	// DefaultCertificateLife must match the default in package pki.
 	DefaultCertificateLife = 365 * 24 * time.Hour
 	shortestCertificate    = 10 * time.Second
@@ -125,7 +126,7 @@ type Cluster struct {
 	CertificateLife time.Duration // the lifetime of certificates that this node signs
 	ResyncRate      int64         // limit in bytes per second for copying data that the node has missed
 	ColdAfter       time.Duration // how often the node erasure-codes the data that was written to parity disks
-	InitialTrash    time.Duration // how long the trash of a new cluster keeps its entries; 0 leaves the trash off
+	InitialTrash    time.Duration // how long the trash keeps its entries until somebody sets it; 0 turns it off
 }
 
 // MakeWitness makes the node a witness, which only votes: it has no portals and no bricks.
@@ -278,7 +279,7 @@ func empty() *Config {
 	return &Config{
 		Node:    Node{Drain: DefaultDrainTimeout},
 		Time:    Time{Scale: 1},
-		Cluster: Cluster{CertificateLife: DefaultCertificateLife, ResyncRate: DefaultResyncRate, ColdAfter: DefaultColdAfter},
+		Cluster: Cluster{CertificateLife: DefaultCertificateLife, ResyncRate: DefaultResyncRate, ColdAfter: DefaultColdAfter, InitialTrash: DefaultTrash},
 		ISCSI:   ISCSI{IQNBase: DefaultIQNBase, NopInterval: DefaultNopInterval, NopTimeout: DefaultNopTimeout, LoginTimeout: DefaultLoginTimeout},
 		Notify:  Notify{Gather: DefaultGather, MailTLS: MailStartTLS},
 		Log:     Log{Level: slog.LevelInfo, Format: "text"},

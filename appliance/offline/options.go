@@ -26,7 +26,7 @@ func NodeOptions(conf *config.Config, log *slog.Logger) cluster.Options {
 	k := conf.Cluster
 	opt := cluster.Options{Dir: conf.Node.Dir, Name: conf.Node.Name, CacheBytes: conf.Cache, AcceptLoss: conf.AcceptLoss, Log: log, Times: Times(conf.Time),
 		Site: k.Site, Peers: k.Peers, Listen: k.Listen, Advertise: k.Address(), Plain: k.Plain, Witness: k.Witness, Portals: export.Announce(conf.Portals),
-		CertificateLife: k.CertificateLife, ResyncRate: k.ResyncRate, ColdAfter: k.ColdAfter, InitialTrash: k.InitialTrash}
+		CertificateLife: k.CertificateLife, ResyncRate: k.ResyncRate, ColdAfter: k.ColdAfter, InitialTrash: &k.InitialTrash}
 	opt.Credential, _ = nodeCredential() // ActAsOwner has reported any error
 	for _, b := range conf.Bricks {
 		o := BrickOptions(b, log)

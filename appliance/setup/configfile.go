@@ -119,7 +119,7 @@ func handEdits(text string) []string {
 		return []string{"its contents"}
 	}
 	var o Options
-	then := &facts{config: text, member: now.Cluster.InitialTrash == 0, systemd: now.Admin.Socket == config.DefaultSocket}
+	then := &facts{config: text, systemd: now.Admin.Socket == config.DefaultSocket}
 	o.recall(then)
 	again, err := config.Parse(nextConfig, o.toml(then, now.Bricks))
 	if err != nil {
@@ -146,12 +146,6 @@ func (o *Options) toml(f *facts, bricks []config.Brick) string {
 	table("[cluster]", "listen", o.Nodes)
 	if o.Nodes != "" && len(o.peers) > 0 {
 		b.WriteString(config.PeersLine(o.peers) + "\n")
-	}
-	if o.Role != RoleJoin && !f.member {
-		if o.Nodes == "" {
-			b.WriteString("\n[cluster]\n")
-		}
-		b.WriteString("initial_trash = \"24h\"\n")
 	}
 	for _, p := range o.Hosts {
 		table("[[portal]]", "listen", p)

@@ -117,6 +117,8 @@ func releaseOfFields(msg proto.Message) uint32 {
 		in5 = c.Expiry != metapb.ExpiryRule_EXPIRY_UNCHANGED
 	case *metapb.NoteBackup:
 		in5 = c.Result.GetLoss() != "" || len(c.Disks) > 0
+	case *metapb.SetTrash:
+		in6 = c.Initial
 	case *metapb.Salvage:
 		in6 = c.Force
 	case *metapb.UpdateKept:

@@ -130,6 +130,7 @@ const (
 	ProvenTransfers  Feature = 6 // only a transfer can label a disk as its own; such a disk bypasses the trash, and its rename can demand its contents
 	BoundLUNs        Feature = 6 // a command that unmaps a LUN can state which disk it means
 	UsableDisks      Feature = 6 // a new disk gets no link that is out of service
+	DefaultTrash     Feature = 6 // the nodes turn the trash on, unless it has ever been set
 )
 
 // In reports whether a release has the feature.

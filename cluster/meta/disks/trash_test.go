@@ -175,15 +175,29 @@ func TestTrashIsShortenedAfterDelay(t *testing.T) {
 	Refused(t, s, keepCmd(disks.MaxTrashKeep+time.Second), change.ErrInvalid)
 }
 
-// TestInitialTrash checks that the configuration turns the trash on only in a new cluster.
+// TestInitialTrash checks that the trash is turned on once all nodes are upgraded, unless somebody has set it.
 func TestInitialTrash(t *testing.T) {
-	s := ClusterOf(t, 1)
-	if s.InitialTrash(0) != nil || With(t, s, s.InitialTrash(time.Hour)).TrashSettings().Keep != time.Hour {
-		t.Error("a new cluster does not follow the configuration")
+	s := With(t, ClusterOf(t, 1), CreateCmd("a", 1, ""))
+	initial := s.InitialTrash(time.Hour)
+	if old := AtRelease(s, 5); old.InitialTrash(time.Hour) != nil {
+		t.Error("the trash is turned on while a node runs petal 0.4")
+	} else {
+		Refused(t, old, initial, change.ErrInvalid, "upgrade")
 	}
-	if With(t, s, keepCmd(0)).InitialTrash(time.Hour) != nil || With(t, s, CreateCmd("a", 1, ""), DeleteCmd("a")).InitialTrash(time.Hour) != nil {
-		t.Error("the configuration changes an existing cluster")
+	wantTrash(t, With(t, s, initial, DeleteCmd("a")), "a~1")
+	for _, off := range []*metapb.Command{keepCmd(0), s.InitialTrash(0)} {
+		set := Reread(t, With(t, s, off))
+		if set.InitialTrash(time.Hour) != nil || With(t, set, initial).TrashSettings().Keep != 0 {
+			t.Errorf("the trash is turned on after %v", off)
+		}
 	}
+}
+
+// TestInitialTrashKeepsEntries checks that a new entry does not take the number of one from the time when the trash was not set.
+func TestInitialTrashKeepsEntries(t *testing.T) {
+	s := Clone(With(t, withTrash(t), deleteAllCmd("data")))
+	Alter(s, func(p *metapb.Snapshot) { p.State.Trash = nil })
+	wantTrash(t, With(t, s, s.InitialTrash(time.Hour), CreateCmd("b", 2, ""), DeleteCmd("b")), "data~1", "b~2")
 }
 
 // TestTrashSizes checks that shared data counts for the entry that is removed last.

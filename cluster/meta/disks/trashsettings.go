@@ -41,13 +41,30 @@ func (s *Catalog) TrashChangeDue(now time.Time) bool {
 	return !x.NextFrom.IsZero() && s.Passed(x.NextFrom, now)
 }
 
-// InitialTrash returns the command that turns the trash on in a new cluster. It returns nil if keep is 0, or if the cluster
-// is not new because it has had a disk or its trash has been set.
+// InitialTrash returns the command that gives the trash its first setting. It returns nil if the trash has ever been set, or
+// if some node is too old for the command.
 func (s *Catalog) InitialTrash(keep time.Duration) *metapb.Command {
-	if keep == 0 || s.trash.set || s.nextFamily > 2 || !s.Supports(change.Trashes) {
+	if s.trash.set || !s.Supports(change.DefaultTrash) {
 		return nil
 	}
-	return command.Wrap(&metapb.SetTrash{KeepS: uint64(keep / time.Second)})
+	return command.Wrap(&metapb.SetTrash{KeepS: uint64(keep / time.Second), Initial: true})
+}
+
+// initTrash applies the first setting, unless another node or an administrator has been faster.
+func (n Edit) initTrash(keep time.Duration) {
+	if n.trash.set {
+		return
+	}
+	n.trash.TrashSettings = TrashSettings{Keep: keep, set: true}
+	// The locks of a policy put disks into a trash that has never been set. Such a trash is not encoded, so the nodes may
+	// disagree about its last number.
+	n.trash.last = 0
+	for number := range n.trash.entries.All() {
+		n.trash.last = number
+	}
+	if keep > 0 && n.disks.Len() > 0 {
+		n.Log("trash.set", change.About{}, "the trash is now on by default, and %s", keepText(keep))
+	}
 }
 
 // setTrash changes the time for new entries. A longer time takes effect immediately. A shorter one takes effect after
@@ -57,6 +74,10 @@ func (n Edit) setTrash(c *metapb.SetTrash) error {
 		return change.Refuse(change.ErrInvalid, "trash", "the time to keep its entries is too long", "use at most 366 days")
 	}
 	x, keep := &n.trash.TrashSettings, time.Duration(c.KeepS)*time.Second
+	if c.Initial {
+		n.initTrash(keep)
+		return nil
+	}
 	pending := !x.NextFrom.IsZero()
 	switch x.set = true; {
 	case keep == x.Keep && !pending, pending && keep == x.Next:

@@ -18008,6 +18008,7 @@ func (x *TrashEntry) GetEnding() bool {
 type SetTrash struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	KeepS         uint64                 `protobuf:"varint,1,opt,name=keep_s,json=keepS,proto3" json:"keep_s,omitempty"` // 0 turns the trash off
+	Initial       bool                   `protobuf:"varint,2,opt,name=initial,proto3" json:"initial,omitempty"`          // the command has no effect if the trash has ever been set; since petal 0.5
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -18047,6 +18048,13 @@ func (x *SetTrash) GetKeepS() uint64 {
 		return x.KeepS
 	}
 	return 0
+}
+
+func (x *SetTrash) GetInitial() bool {
+	if x != nil {
+		return x.Initial
+	}
+	return false
 }
 
 // ShortenTrash makes the pending change of the trash's settings take effect.
@@ -21579,9 +21587,10 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x02of\x18\x03 \x01(\fR\x02of\x12\x19\n" +
 	"\bsince_ms\x18\x04 \x01(\x03R\asinceMs\x12.\n" +
 	"\aexpires\x18\x05 \x01(\v2\x14.petal.meta.DeadlineR\aexpires\x12\x16\n" +
-	"\x06ending\x18\x06 \x01(\bR\x06ending\"!\n" +
+	"\x06ending\x18\x06 \x01(\bR\x06ending\";\n" +
 	"\bSetTrash\x12\x15\n" +
-	"\x06keep_s\x18\x01 \x01(\x04R\x05keepS\"\x0e\n" +
+	"\x06keep_s\x18\x01 \x01(\x04R\x05keepS\x12\x18\n" +
+	"\ainitial\x18\x02 \x01(\bR\ainitial\"\x0e\n" +
 	"\fShortenTrash\"T\n" +
 	"\fRestoreTrash\x12\x14\n" +
 	"\x05entry\x18\x01 \x01(\x04R\x05entry\x12\x12\n" +
