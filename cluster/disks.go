@@ -199,7 +199,13 @@ func (n *Node) trim(ctx context.Context, d *disks.Disk) error {
 // space in the background. inUse means that hosts may be logged in, so the disk's LUN numbers should not be given to
 // other disks. A disk that has snapshots is deleted only if the argument snapshots is true.
 func (n *Node) DeleteDisk(ctx context.Context, name string, inUse, snapshots bool) error {
-	return n.Submit(ctx, &metapb.DeleteDisk{Name: name, InUse: inUse && n.State().Supports(change.LUNReuse), Snapshots: snapshots})
+	return n.DiscardDisk(ctx, name, inUse, snapshots, false)
+}
+
+// DiscardDisk is like DeleteDisk, but bypasses the trash if the argument permanently is true.
+func (n *Node) DiscardDisk(ctx context.Context, name string, inUse, snapshots, permanently bool) error {
+	s := n.State()
+	return n.Submit(ctx, &metapb.DeleteDisk{Name: name, InUse: inUse && s.Supports(change.LUNReuse), Snapshots: snapshots, Trash: s.TrashRule(permanently)})
 }
 
 // Volume returns the volume through which this node uses a disk. It is valid until the disk is deleted.

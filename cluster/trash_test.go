@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
-	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
 	"petal/tools/testenv"
@@ -49,63 +49,31 @@ func (c trashCluster) entries() (names []string) {
 	return names
 }
 
-// TestTrashGivesWay checks that a writer who fills the bricks faster than the trash is removed sees no error, that only
-// the oldest entries are lost, and that writes fail once the trash is empty and the bricks are full.
-func TestTrashGivesWay(t *testing.T) {
-	testenv.CI(t)
+// TestTrashOutlastsFullBricks checks that a disk stays in the trash although it is deleted from full bricks and hosts want more space.
+// Their writes succeed again once the trash is emptied.
+func TestTrashOutlastsFullBricks(t *testing.T) {
+	testenv.PastLoss(t)
 	for nodes, capacity := range map[int]int64{1: 48 << 20, 2: 112 << 20} { // with two nodes, 64 MiB are reserved
 		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
 			virtual(t, func(t *testing.T) {
 				c := newTrashCluster(t, nodes, time.Hour, capacity)
 				n := c.nodes[0]
 				room := n.Status().Bricks[0].Total - n.Status().Bricks[0].Kept
-				for _, name := range []string{"a", "b", "c"} {
-					_, err := c.fill(name, room/4)
-					c.must(errors.Join(err, n.DeleteDisk(t.Context(), name, false, false)))
+				if _, err := c.fill("old", 2*room); !errors.Is(err, syscall.ENOSPC) {
+					t.Fatalf("the last write returned %v", err)
 				}
-				<-time.After(time.Second) // until the data is destaged
-				_, err := c.fill("fast", room*55/100)
-				c.must(err)
+				c.must(n.DeleteDisk(t.Context(), "old", false, false))
 				<-time.After(time.Minute)
-				if got := fmt.Sprint(c.entries()); got != "[c~3]" || n.State().TrashGaveWay() != 2 {
-					t.Errorf("the trash holds %s", got)
+				if _, err := c.fill("refused", room/2); !errors.Is(err, syscall.ENOSPC) || fmt.Sprint(c.entries()) != "[old~1]" {
+					t.Fatalf("the last write returned %v, and the trash holds %s", err, c.entries())
 				}
-				written, err := c.fill("rest", 2*room)
-				for errors.Is(err, volume.ErrBusy) { // a host retries
-					err = <-volumetest.Write(c.volume(0, "rest"), written, make([]byte, placement.ChunkSize), false)
-				}
-				if !errors.Is(err, syscall.ENOSPC) || written < room*4/10 || len(c.entries()) > 0 {
-					t.Errorf("after %d of %d bytes: %v; the trash holds %s", written, room, err, c.entries())
-				}
+				c.must(n.Submit(t.Context(), disks.EmptyTrash(metapb.EmptyTrash_REQUESTED, n.State().Trash())))
+				<-time.After(time.Minute)
+				_, err := c.fill("new", room/2)
+				c.must(err)
 			})
 		})
 	}
-}
-
-// TestTrashOnFullPeer checks that a head delays a write while the trash can give way on the full brick of another member,
-// and that the write fails if the trash has only a locked entry.
-func TestTrashOnFullPeer(t *testing.T) {
-	testenv.SlowRace(t)
-	virtual(t, func(t *testing.T) {
-		c := trashCluster{newMemClusterWith(t, 2, 1, func(i int, o *Options) {
-			o.InitialTrash, o.Bricks[0].Capacity = new(time.Hour), []int64{256 << 20, 90 << 20}[i] // about 8 MiB of the second brick are usable
-		})}
-		n, small := c.nodes[0], c.nodes[1].Status().Bricks[0]
-		room := small.Total - small.Kept
-		_, err := c.fill("locked", room/5)
-		c.must(err)
-		_, err = n.Snapshots().Take(t.Context(), []CutDisk{{Disk: "locked", Snapshot: "s"}}, nil)
-		c.must(errors.Join(err, n.Submit(t.Context(), &metapb.LockSnapshot{Disk: "locked", Name: "s", ForS: 3600})))
-		c.must(n.DeleteDisk(t.Context(), "locked", false, true))
-		if _, err = c.fill("old", 2*room); !errors.Is(err, syscall.ENOSPC) {
-			t.Fatalf("with only a locked entry in the trash, the last write returned %v", err)
-		}
-		<-time.After(time.Second) // until the data is destaged
-		c.must(n.DeleteDisk(t.Context(), "old", false, false))
-		if _, err = c.fill("new", room/2); err != nil || fmt.Sprint(c.entries()) != "[locked~1]" {
-			t.Errorf("the last write returned %v, and the trash holds %s", err, c.entries())
-		}
-	})
 }
 
 // TestTrashOutlivesRestarts checks that the contents before a rollback and a deleted disk survive a power failure, and that

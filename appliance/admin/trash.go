@@ -224,7 +224,7 @@ func (a trash) warnTrashed(ctx context.Context, before *meta.State, disk meta.ID
 		}
 		text := fmt.Sprintf("%s in the trash until %s (`petal disk trash restore %s`)", what, expiryOf(s, d, a.node.Now()).Format(time.RFC3339), d.Name)
 		if cluster.Fullest(s)[s.PlacementOf(d.Family).ID] > 0 && !s.HasLocks(d.ID) {
-			text += fmt.Sprintf("; space is short, and the trash gives way as soon as a brick is %d%% full", disks.TrashPercent)
+			text += fmt.Sprintf("; space is short, and it keeps its space until then, unless an admin runs `petal disk trash empty %s`", d.Name)
 		}
 		api.Warn(ctx, text)
 	})

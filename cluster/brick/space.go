@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"maps"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -33,20 +32,6 @@ func (b *Brick) Usage(f placement.Family, n placement.Epoch) int64 {
 	b.usageMu.Lock()
 	defer b.usageMu.Unlock()
 	return b.usage[placement.Key{Family: f, Node: n}] * placement.BlockSize
-}
-
-// UsageOf returns the sum of Usage over the epochs that selected accepts. selected is also called with the epoch 0 for each
-// whole family.
-func (b *Brick) UsageOf(selected func(placement.Family, placement.Epoch) bool) (bytes int64) {
-	b.usageMu.Lock()
-	all := maps.Clone(b.usage)
-	b.usageMu.Unlock()
-	for k, blocks := range all {
-		if selected(k.Family, k.Node) {
-			bytes += blocks * placement.BlockSize
-		}
-	}
-	return bytes
 }
 
 // Space returns the brick's space in bytes. The result "used" includes the reservations of records that are

@@ -157,8 +157,8 @@ const (
 )
 
 // When a brick is more than urgentPercent full, its tiered links have a freeze every urgentLeases lease times, because
-// hosts can fill the rest of a fast class within minutes. The threshold is below disks.TrashPercent, so that sealing makes
-// room before the trash has to. It is above crowdedPercent, because each freeze costs a pass over all data of the link.
+// hosts can fill the rest of a fast class within minutes. The threshold is above crowdedPercent, because each
+// freeze costs a pass over all data of the link.
 //
 // On a large disk, such passes would never end while the brick stays that full. A pass is therefore fruitless if it has
 // listed more than entriesPerShard map entries for each shard that it has stored. The family then ignores the urgent

@@ -79,6 +79,8 @@ func releaseOfFields(msg proto.Message) uint32 {
 		in3 = c.Rename != "" || c.Limits != nil || c.ByMap != nil
 		in4 = len(c.Labels)+len(c.RemoveLabels) > 0 || c.Sender != nil
 		in6 = c.IfReceived != "" || c.IfNoGaps
+	case *metapb.DeleteDisk:
+		in6 = c.Trash != metapb.TrashRule_TRASH_DISPLACE
 	case *metapb.UnmapLun:
 		in6 = len(c.Disk) > 0
 	case *metapb.Access:
@@ -110,6 +112,7 @@ func releaseOfFields(msg proto.Message) uint32 {
 	case *metapb.Cut:
 		in4 = slices.ContainsFunc(c.Disks, (*metapb.CutDisk).GetBeforeShrink)
 		in5 = slices.ContainsFunc(c.Disks, func(d *metapb.CutDisk) bool { return d.SourceLostMs != nil })
+		in6 = slices.ContainsFunc(c.Disks, func(d *metapb.CutDisk) bool { return d.Trash != metapb.TrashRule_TRASH_DISPLACE })
 	case *metapb.SetBackupStore:
 		x := c.Store
 		in5 = c.Moved || x != nil && (x.Verify != nil || x.LendKey || x.SaveSettings || x.ProofRound != 0 || x.KeyCheckedMs != 0)

@@ -46,7 +46,9 @@ func (n edit) cutDisk(d *disks.Disk, c *metapb.CutDisk, cut ID, labels []string)
 		return err
 	case discarded != nil:
 		n.exports().InheritGuard(discarded.Entry.ID, d.ID)
-		n.makeRoomInTrash(d.Name)
+		if err := n.makeRoomInTrash(d.Name, c.Trash); err != nil {
+			return err
+		}
 		n.disks().KeepDiscarded(d, discarded)
 	case c.Snapshot != "":
 		n.plans().LockScheduled(n.Snapshot(d.ID, c.Snapshot), labels)

@@ -28,9 +28,11 @@ func (n edit) deleteDisk(c *metapb.DeleteDisk) error {
 		return err
 	}
 	n.exports().Unexport(d, c.InUse)
-	if n.UsesTrash(d) || protected && n.HasLocks(d.ID) { // a policy keeps adding locks, so the deletion cannot wait for them
+	if n.goesIntoTrash(d, c.Trash, protected) {
 		n.plans().Unplan(d.ID)
-		n.makeRoomInTrash(d.Name)
+		if err := n.makeRoomInTrash(d.Name, c.Trash); err != nil {
+			return err
+		}
 		n.disks().TrashDisk(d)
 		return nil
 	}
@@ -44,6 +46,14 @@ func (n edit) deleteDisk(c *metapb.DeleteDisk) error {
 		n.Log("disk.deleted", disks.AboutDisk(d), "deleted disk %s (%s)", d.Name, phrase.Size(d.Size))
 	}
 	return nil
+}
+
+// goesIntoTrash reports whether the trash keeps a disk that is deleted. protected means that policies have taken snapshots of it.
+func (s *State) goesIntoTrash(d *disks.Disk, rule metapb.TrashRule, protected bool) bool {
+	if rule == metapb.TrashRule_TRASH_BYPASS || rule == metapb.TrashRule_TRASH_KEEP && s.IsView(d) {
+		return false
+	}
+	return s.UsesTrash(d) || protected && s.HasLocks(d.ID) // a policy keeps adding locks, so the deletion cannot wait for them
 }
 
 // snapshotsOfPolicies reports whether the named disk has snapshots that policies have taken, and whether it has others that are not internal.

@@ -61,18 +61,45 @@ func (n edit) removeEntry(d *disks.Disk) {
 	}
 }
 
-// makeRoomInTrash removes an old entry if the trash is too full for a new entry of the named disk.
-func (n edit) makeRoomInTrash(name string) {
+// makeRoomInTrash prepares the trash for a new entry of the named disk. If it is full, the rule decides whether the command is
+// refused, or an old entry is removed.
+func (n edit) makeRoomInTrash(name string, rule metapb.TrashRule) error {
 	if !n.TrashFull() {
-		return
+		return nil
+	}
+	if rule == metapb.TrashRule_TRASH_KEEP {
+		return n.checkRoomInTrash(name)
 	}
 	if old := n.displacedBy(name); old != nil {
 		n.removeEntry(old)
 		n.Log(disks.TrashGaveWayEvent, change.About{}, "deleted %s from the trash early, because the trash holds at most %d entries", old.Name, disks.MaxTrash)
 	}
+	return nil
 }
 
-// trashShare is the number of entries at which a token with a prefix displaces only its own.
+// checkRoomInTrash refuses a new entry of the named disk if its owner has disks.MaxTrash entries. Each prefix of a token is an
+// owner, and all other names are one. A token could otherwise stop the deletions of others by creating and deleting disks.
+func (s *State) checkRoomInTrash(name string) error {
+	tokens := s.Access()
+	prefixOf := func(name string) (longest string) {
+		for _, a := range tokens {
+			if strings.HasPrefix(name, a.Prefix) && len(a.Prefix) > len(longest) {
+				longest = a.Prefix
+			}
+		}
+		return longest
+	}
+	owner := prefixOf(name)
+	entries := slices.DeleteFunc(s.Trash(), func(d *disks.Disk) bool { return prefixOf(d.Name) != owner })
+	if len(entries) < disks.MaxTrash {
+		return nil
+	}
+	return change.Refuse(change.ErrInUse, disks.DiskThing(name),
+		fmt.Sprintf("the trash cannot keep its data, because it has reached its limit of %d entries", disks.MaxTrash),
+		"wait until entries expire, or have an admin run `petal disk trash empty`; to discard the data for good, add --permanently as root on a node")
+}
+
+// trashShare is the number of entries at which a token with a prefix displaces only its own, under the rule TRASH_DISPLACE.
 const trashShare = disks.MaxTrash / 16
 
 // displacedBy returns the entry that a full trash gives up for a new entry of the named disk, or nil. That is the oldest

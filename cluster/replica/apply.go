@@ -19,9 +19,7 @@ import (
 // state must already record the start of this process. Calls of Apply, SetLease, Up, Down and Add must not
 // overlap.
 func (s *Server) Apply(st *meta.State) {
-	old := s.view.Load()
-	s.noteEmptiedTrash(old.state, st)
-	s.apply(viewOf(st, old, s.c.Self))
+	s.apply(viewOf(st, s.view.Load(), s.c.Self))
 }
 
 // viewOf builds a node's view of the cluster state. It examines only the disks and families that have changed

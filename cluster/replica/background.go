@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"slices"
+
 	"petal/cluster/brick"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
@@ -95,19 +97,11 @@ func (v *view) mergesInto(k placement.Key) bool {
 	return f != nil && f.Has(k.Node) && f.Epoch(k.Node).Unnamed
 }
 
-// nearlyFull returns the members whose bricks are so full that background work must leave the remaining
+// nearlyFull reports whether the brick of some member is so full that background work must leave the remaining
 // space to hosts. It measures this node's brick directly, because the cluster state lags by up to a second.
-func (l *linkMember) nearlyFull() (full placement.Members) {
+func (l *linkMember) nearlyFull() bool {
 	s := l.s.view.Load().state
-	if l.store.nearlyFull(s) {
-		full = full.With(l.self)
-	}
-	for m, b := range s.LinkBricks(l.id) {
-		if s.NearlyFull(b) {
-			full = full.With(placement.Member(m))
-		}
-	}
-	return full
+	return l.store.nearlyFull(s) || slices.ContainsFunc(s.LinkBricks(l.id), s.NearlyFull)
 }
 
 func (st *store) nearlyFull(s *meta.State) bool {

@@ -19,7 +19,6 @@ import (
 type meter struct {
 	queue        atomic.Int32
 	spaceChecked atomic.Int64 // time of the latest free space measurement
-	trashFreedBy atomic.Int64 // time by which the entry that has last left the trash is assumed to be freed
 }
 
 func (m *meter) begin() { m.queue.Add(1) }
@@ -208,18 +207,18 @@ func (t *task) hasSpace() bool {
 	return t.l.store.Sums(t.rec.Key, &has) == nil && t.rec.Mask&^(has.Valid|has.Missing) == 0
 }
 
-// peersLowOnSpace returns the other members in sync that are nearly out of space. This node's brick needs no check
+// peersLowOnSpace reports whether another member in sync is nearly out of space. This node's brick needs no check
 // here, because Append fails if that brick is full. The threshold is lower for a merge, because a merge frees as
 // much space as it allocates.
-func (l *linkMember) peersLowOnSpace(merge bool) (low placement.Members) {
+func (l *linkMember) peersLowOnSpace(merge bool) bool {
 	least := uint64(lowSpaceBytes)
 	if merge {
 		least = lowMergeBytes
 	}
 	for m := l.m.Config().InSync.Without(l.self); m != 0; m = m.Without(m.First()) {
 		if a := l.avail[m.First()]; a.known && a.bytes < least {
-			low = low.With(m.First())
+			return true
 		}
 	}
-	return low
+	return false
 }

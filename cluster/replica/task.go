@@ -210,11 +210,9 @@ func (t *task) submit(kind brick.Kind, buf *slab.Buf) {
 	r.Kind, r.Buf, r.Key, r.Mask, r.Link, r.Bucket, r.Op = kind, buf, op.Key, op.mask(), t.l.id, t.bucket, op.ID
 	r.Key.Node, r.Merge = t.d.target(), t.d.merges && change.MovingMerges.In(t.s.view.Load().release)
 	r.Ahead = t.aheadOnBrick()
-	if kind == brick.Write && t.d.lowPriority {
-		if full := t.l.nearlyFull(); full != 0 && !t.hasSpace() {
-			t.reply(t.noSpaceStatus(full))
-			return
-		}
+	if kind == brick.Write && t.d.lowPriority && t.l.nearlyFull() && !t.hasSpace() {
+		t.reply(wire.NoSpace)
+		return
 	}
 	t.admit()
 }
@@ -224,10 +222,7 @@ func (t *task) submit(kind brick.Kind, buf *slab.Buf) {
 func (t *task) admit() {
 	l, s := t.l, t.s
 	l.lock()
-	st, low := t.admitLocked(s.now()), placement.Members(0) // the wait for the lock counts toward the age and the lease
-	if st == lowOnSpace {
-		low = l.peersLowOnSpace(t.rec.Merge)
-	}
+	st := t.admitLocked(s.now()) // the wait for the lock counts toward the age and the lease
 	l.unlockAndRun()
 	switch st {
 	case admitted:
@@ -239,7 +234,7 @@ func (t *task) admit() {
 		t.reply(wire.OK)
 	case lowOnSpace:
 		if t.mapped = t.hasSpace(); !t.mapped {
-			t.reply(t.noSpaceStatus(low))
+			t.reply(wire.NoSpace)
 			return
 		}
 		t.admit()
@@ -279,7 +274,7 @@ func (t *task) admitLocked(now time.Duration) wire.Status {
 	if op.Again && l.store.history.tookEffect(op.ID) {
 		return tookEffect
 	}
-	if t.rec.Kind == brick.Write && !t.mapped && l.peersLowOnSpace(t.rec.Merge) != 0 {
+	if t.rec.Kind == brick.Write && !t.mapped && l.peersLowOnSpace(t.rec.Merge) {
 		return lowOnSpace
 	}
 	if t.watch != nil && t.childChanged() {
@@ -304,7 +299,7 @@ func (t *task) admitLocked(now time.Duration) wire.Status {
 			return admitted // wait for space to be freed; an operation that has waited too long gets NoSpace
 		}
 		if err == syscall.ENOSPC {
-			return t.noSpaceStatus(placement.Members(0).With(l.self))
+			return wire.NoSpace
 		}
 		return s.statusOf(err)
 	}

@@ -27,6 +27,7 @@ type CutDisk struct {
 	Replica metapb.ReplicaRule // with the zero value, a disk that is rolled back must not be a replica
 
 	BeforeShrink bool // the disk's contents go into the trash, if that is on; a rollback does so without being asked
+	Permanently  bool // the contents before a rollback do not go into the trash
 
 	// OfCut and Created identify the cut that originally created the snapshot, if the snapshot was received
 	// from another disk or cluster. They are zero for a new snapshot.
@@ -137,6 +138,9 @@ func (x CutDisk) encode(s *meta.State) (*metapb.CutDisk, error) {
 		return nil, err
 	}
 	p, owner := &metapb.CutDisk{Disk: d.ID[:], Snapshot: x.Snapshot, BackTo: x.BackTo, Replica: x.Replica, BeforeShrink: x.BeforeShrink}, d
+	if x.BackTo != "" || x.BeforeShrink {
+		p.Trash = s.TrashRule(x.Permanently)
+	}
 	if x.TakenFrom != "" {
 		if owner = s.Disk(x.TakenFrom); owner == nil {
 			return nil, disks.NoDisk(x.TakenFrom)

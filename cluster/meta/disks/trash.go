@@ -52,11 +52,11 @@ const (
 )
 
 const (
-	// MaxTrash is the number of entries at which each new entry displaces an old one that is not locked.
+	// MaxTrash limits the entries of the trash. The disks of each token with a prefix count separately.
 	MaxTrash = 4096
-	// TrashPercent is the usage of a brick, in percent, at which the trash gives way. It is below FullPercent, so that
-	// the trash does not stop repairs and other background work.
-	TrashPercent = 90
+
+	// ViewLabel is the key of the label on the read-only clones through which the Proxmox plugin reads snapshots.
+	ViewLabel = "pve-view"
 
 	trashMark = "~"
 )
@@ -66,7 +66,7 @@ type trash struct {
 	TrashSettings
 	entries table.Table[TrashNumber, uuid.ID, byTrashNumber] // derived from disks
 	last    TrashNumber
-	gaveWay uint64 // number of entries that were removed early for lack of space
+	gaveWay uint64 // number of entries that petal 0.3 or 0.4 has removed early for lack of space
 }
 
 type byTrashNumber struct{}
@@ -76,7 +76,7 @@ func (byTrashNumber) Compare(a, b TrashNumber) int { return cmp.Compare(a, b) }
 // Trash returns the disks in the trash, oldest first.
 func (s *Catalog) Trash() []*Disk { return conv.Map(s.trash.entries.Values(), s.DiskByID) }
 
-// TrashFull reports whether a new entry has to displace an old one.
+// TrashFull reports whether the trash has at least MaxTrash entries in all.
 func (s *Catalog) TrashFull() bool { return s.trash.entries.Len() >= MaxTrash }
 
 // InTrash returns the disk that is the entry with the given number, or nil.
@@ -90,7 +90,7 @@ func (s *Catalog) InTrash(number TrashNumber) *Disk {
 // AllDisks returns Disks followed by Trash. Code that is concerned with stored data must use it instead of Disks.
 func (s *Catalog) AllDisks() []*Disk { return append(s.Disks(), s.Trash()...) }
 
-// TrashGaveWay returns how many entries have ever been removed early because a brick was short of space.
+// TrashGaveWay returns how many entries petal 0.3 or 0.4 has removed early because a brick was short of space.
 func (s *Catalog) TrashGaveWay() uint64 { return s.trash.gaveWay }
 
 // FormerName returns the name that a disk had before it went into the trash, or the name of any other disk.
@@ -208,6 +208,29 @@ func (s *Catalog) UsesTrash(d *Disk) bool {
 	return s.trash.Keep > 0 && d.Copy == nil && !IsPart(d.Name)
 }
 
+// TrashRule returns the rule for a command that discards data. The cluster refuses a permanent one until all nodes know the rules.
+func (s *Catalog) TrashRule(permanently bool) metapb.TrashRule {
+	switch {
+	case permanently:
+		return metapb.TrashRule_TRASH_BYPASS
+	case s.Supports(change.TrashRules):
+		return metapb.TrashRule_TRASH_KEEP
+	}
+	return metapb.TrashRule_TRASH_DISPLACE
+}
+
+// IsView reports whether d only shows a snapshot that still exists, so that the trash has nothing to keep. The label is no proof
+// of that, because a token can set it. The version is: it rises when a disk becomes writable or read-only, or gets a snapshot.
+func (s *Catalog) IsView(d *Disk) bool {
+	labelled := slices.ContainsFunc(d.Labels, func(l string) bool { return strings.HasPrefix(l, ViewLabel+"=") })
+	if !labelled || !d.ReadOnly || d.VVer != 1 {
+		return false
+	}
+	f := s.Family(d.Family)
+	origin := s.SnapshotAt(f, f.Epoch(d.Epoch).Parent)
+	return origin != nil && origin.Disk != d.ID
+}
+
 // TrashDisk moves a deleted disk into the trash. d must be a modifiable copy, and must be in no target.
 func (n Edit) TrashDisk(d *Disk) {
 	n.detachDisk(d)
@@ -231,6 +254,8 @@ func (n Edit) addToTrash(d *Disk, cause TrashCause, of uuid.ID) {
 // rollback that receives a stream or belongs to a replication discards nothing that a host has written.
 func (s *Catalog) discardedBy(d *Disk, c *metapb.CutDisk) TrashCause {
 	switch {
+	case c.Trash == metapb.TrashRule_TRASH_BYPASS:
+		return ""
 	case !s.UsesTrash(d) || d.Trash != nil || c.Snapshot != "" || len(c.TakenFrom) > 0 || c.Replica != metapb.ReplicaRule_NO_REPLICA:
 		return ""
 	case c.BackTo != "":
@@ -362,8 +387,8 @@ func (n Edit) ReportEmptied(c *metapb.EmptyTrash, names []string) {
 		n.Log("trash.expired", change.About{}, "the time in the trash has ended for %s, whose data is deleted permanently", change.SomeOf(names))
 	case c.Reason == metapb.EmptyTrash_SPACE:
 		n.trash.gaveWay += uint64(len(names))
-		n.Log(TrashGaveWayEvent, change.AboutNode(node), "deleted %s from the trash early, because a brick of node %s is more than %d%% full",
-			change.SomeOf(names), n.NameOf(node), TrashPercent)
+		n.Log(TrashGaveWayEvent, change.AboutNode(node), "deleted %s from the trash early, because a brick of node %s is more than 90%% full",
+			change.SomeOf(names), n.NameOf(node))
 	default:
 		n.Log("trash.emptied", change.About{}, "deleted %s from the trash permanently", change.SomeOf(names))
 	}

@@ -150,7 +150,7 @@ func TestTrashKeepsLockedDisk(t *testing.T) {
 	Refused(t, s, emptyCmd(s, metapb.EmptyTrash_REQUESTED), change.ErrInUse, "stays in the trash")
 	wantTrash(t, With(t, s, emptyCmd(s, metapb.EmptyTrash_SPACE), proposedAt(time.Hour, emptyCmd(s, metapb.EmptyTrash_EXPIRED))), "data~1")
 	if got := slices.Collect(s.RemovableOn(placement.Brick{Server: 1})); len(got) > 0 {
-		t.Errorf("%s would give way", got[0].Name)
+		t.Errorf("%s counts as removable", got[0].Name)
 	}
 	for s.ClockNeeded() && s.Clock().Count < 3*time.Hour {
 		s = With(t, s, proposedAt(3*time.Hour, s.Clock().Advance(disks.MaxClockStep)))
@@ -246,30 +246,81 @@ func TestTrashRecordsLoss(t *testing.T) {
 	}
 }
 
-// TestTrashIsBounded checks that a new entry displaces the oldest one at the limit, that this alerts, and that a token with
-// a prefix cannot push the entries of others out of the trash.
-func TestTrashIsBounded(t *testing.T) {
-	testenv.PastLoss(t)
-	s := Clone(With(t, withTrash(t), meta.Command(logins.Access{Name: "pve", Role: "operator", Prefix: "pve."}.Command())))
-	add := func(name string) {
+// fullTrash returns a state whose trash holds precious~1, and then MaxTrash deletions of a disk of the token "pve". The result add
+// creates a disk and deletes it.
+func fullTrash(t *testing.T, rule metapb.TrashRule) (s *meta.State, add func(s *meta.State, name string) *meta.State) {
+	s = With(t, withTrash(t), meta.Command(logins.Access{Name: "pve", Role: "operator", Prefix: "pve."}.Command()))
+	add = func(s *meta.State, name string) *meta.State {
+		s = Clone(s)
 		d := &disks.Disk{ID: meta.ID{1: 1, 2: byte(s.LastTrashNumber() >> 8), 3: byte(s.LastTrashNumber())}, Name: name, Family: s.Disk("data").Family}
 		f := new(*s.Family(d.Family))
 		d.Epoch = f.AddEpoch(1)
 		s.PutFamily(f)
 		s.PutDisk(d)
-		s = With(t, s, DeleteCmd(name))
+		return With(t, s, ruledDeletion(name, rule))
 	}
-	add("precious")
+	s = add(s, "precious")
 	for range disks.MaxTrash {
-		add("pve.d")
+		s = add(s, "pve.d")
 	}
+	return s, add
+}
+
+func ruledDeletion(name string, rule metapb.TrashRule) *metapb.Command {
+	return meta.Command(&metapb.DeleteDisk{Name: name, Snapshots: true, Trash: rule})
+}
+
+// TestFullTrashRefuses checks that no deletion, rollback or shrink displaces an entry, and that a token stops only its own.
+func TestFullTrashRefuses(t *testing.T) {
+	testenv.PastLoss(t)
+	const keep, bypass = metapb.TrashRule_TRASH_KEEP, metapb.TrashRule_TRASH_BYPASS
+	s, add := fullTrash(t, keep)
+	if all := add(s, "other").Trash(); len(all) != disks.MaxTrash+2 || all[1].Name != "pve.d~2" {
+		t.Errorf("%d entries, of which the second is %s", len(all), all[1].Name)
+	}
+	s = With(t, s, meta.Command(&metapb.UpdateDisk{Name: "data", Rename: "pve.data"}))
+	Refused(t, s, ruledDeletion("pve.data", keep), change.ErrInUse, "--permanently")
+	for _, x := range []*metapb.CutDisk{{BackTo: "s", Trash: keep}, {BeforeShrink: true, Trash: keep}} {
+		cut := oneDiskCut(s, s.Disk("pve.data"), 1, x)
+		Refused(t, With(t, s, cut[0]), cut[1], change.ErrInUse, "--permanently")
+	}
+	s = With(t, s, oneDiskCut(s, s.Disk("pve.data"), 1, &metapb.CutDisk{BackTo: "s", Trash: bypass})...)
+	if all := With(t, s, ruledDeletion("pve.data", bypass)).AllDisks(); len(all) != disks.MaxTrash+1 {
+		t.Errorf("after a permanent rollback and deletion, there are %d disks and entries", len(all))
+	}
+}
+
+// TestPermanentDeletion checks that a permanent deletion respects locks, and waits for the upgrade.
+func TestPermanentDeletion(t *testing.T) {
+	s, remove := withTrash(t), ruledDeletion("data", metapb.TrashRule_TRASH_BYPASS)
+	Refused(t, With(t, s, meta.Command(&metapb.LockSnapshot{Disk: "data", Name: "s", ForS: 7200})), remove, change.ErrInUse, "locked")
+	Refused(t, AtRelease(s, 5), remove, change.ErrInvalid, "upgrade")
+}
+
+// TestViewsSkipTheTrash checks that a view of a snapshot leaves no entry, and that the label does not make a disk a view.
+func TestViewsSkipTheTrash(t *testing.T) {
+	labels, remove := []string{disks.ViewLabel + "=data"}, ruledDeletion("view", metapb.TrashRule_TRASH_KEEP)
+	clone := func(readOnly bool) *meta.State {
+		return With(t, withTrash(t), meta.Command(&metapb.CreateDisk{Id: append(make([]byte, 15), 2), Name: "view", FromDisk: "data", FromSnapshot: "s",
+			ReadOnly: readOnly, Labels: labels}))
+	}
+	wantTrash(t, With(t, clone(true), remove))
+	wantTrash(t, With(t, clone(true), meta.Command(&metapb.DeleteSnapshot{Disk: "data", Name: "s"}), remove), "view~1")
+	wantTrash(t, With(t, clone(false), meta.Command(&metapb.UpdateDisk{Name: "view", ReadOnly: new(true)}), remove), "view~1")
+}
+
+// TestTrashIsBounded checks that a command of petal 0.4 displaces the oldest entry at the limit, that this alerts, and that a token with
+// a prefix cannot push the entries of others out of the trash.
+func TestTrashIsBounded(t *testing.T) {
+	testenv.PastLoss(t)
+	s, add := fullTrash(t, metapb.TrashRule_TRASH_DISPLACE)
 	if all := s.Trash(); len(all) != disks.MaxTrash || all[0].Name != "precious~1" || all[1].Name != "pve.d~3" {
 		t.Errorf("%d entries, beginning with %s and %s", len(all), all[0].Name, all[1].Name)
 	}
 	if last := s.Events()[len(s.Events())-2]; last.Code != disks.TrashGaveWayEvent {
 		t.Errorf("the event before the deletion is %+v", last)
 	}
-	if add("other"); len(s.Trash()) != disks.MaxTrash || s.Trash()[0].Name != "pve.d~3" {
+	if s = add(s, "other"); len(s.Trash()) != disks.MaxTrash || s.Trash()[0].Name != "pve.d~3" {
 		t.Errorf("%d entries, beginning with %s", len(s.Trash()), s.Trash()[0].Name)
 	}
 }

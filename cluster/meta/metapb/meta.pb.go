@@ -335,12 +335,62 @@ func (LunRule) EnumDescriptor() ([]byte, []int) {
 	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{5}
 }
 
+// TrashRule says what becomes of the data that a deletion, a rollback or a shrink discards, if the trash is on.
+type TrashRule int32
+
+const (
+	TrashRule_TRASH_DISPLACE TrashRule = 0 // it goes into the trash, and displaces an old entry if that is full
+	TrashRule_TRASH_KEEP     TrashRule = 1 // it goes into the trash, and the command is refused if that is full
+	TrashRule_TRASH_BYPASS   TrashRule = 2 // it is deleted permanently
+)
+
+// Enum value maps for TrashRule.
+var (
+	TrashRule_name = map[int32]string{
+		0: "TRASH_DISPLACE",
+		1: "TRASH_KEEP",
+		2: "TRASH_BYPASS",
+	}
+	TrashRule_value = map[string]int32{
+		"TRASH_DISPLACE": 0,
+		"TRASH_KEEP":     1,
+		"TRASH_BYPASS":   2,
+	}
+)
+
+func (x TrashRule) Enum() *TrashRule {
+	p := new(TrashRule)
+	*p = x
+	return p
+}
+
+func (x TrashRule) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (TrashRule) Descriptor() protoreflect.EnumDescriptor {
+	return file_cluster_meta_metapb_meta_proto_enumTypes[6].Descriptor()
+}
+
+func (TrashRule) Type() protoreflect.EnumType {
+	return &file_cluster_meta_metapb_meta_proto_enumTypes[6]
+}
+
+func (x TrashRule) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use TrashRule.Descriptor instead.
+func (TrashRule) EnumDescriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{6}
+}
+
 type EmptyTrash_Reason int32
 
 const (
 	EmptyTrash_REQUESTED EmptyTrash_Reason = 0
 	EmptyTrash_EXPIRED   EmptyTrash_Reason = 1
-	EmptyTrash_SPACE     EmptyTrash_Reason = 2
+	EmptyTrash_SPACE     EmptyTrash_Reason = 2 // only petal 0.3 and 0.4 propose this
 )
 
 // Enum value maps for EmptyTrash_Reason.
@@ -368,11 +418,11 @@ func (x EmptyTrash_Reason) String() string {
 }
 
 func (EmptyTrash_Reason) Descriptor() protoreflect.EnumDescriptor {
-	return file_cluster_meta_metapb_meta_proto_enumTypes[6].Descriptor()
+	return file_cluster_meta_metapb_meta_proto_enumTypes[7].Descriptor()
 }
 
 func (EmptyTrash_Reason) Type() protoreflect.EnumType {
-	return &file_cluster_meta_metapb_meta_proto_enumTypes[6]
+	return &file_cluster_meta_metapb_meta_proto_enumTypes[7]
 }
 
 func (x EmptyTrash_Reason) Number() protoreflect.EnumNumber {
@@ -17185,6 +17235,7 @@ type CutDisk struct {
 	OfCut            []byte                 `protobuf:"bytes,141,opt,name=of_cut,json=ofCut,proto3" json:"of_cut,omitempty"`                                     // for a snapshot from another cluster, its original cut
 	CreatedMs        int64                  `protobuf:"varint,142,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`                        // and its original time
 	BeforeShrink     bool                   `protobuf:"varint,410,opt,name=before_shrink,json=beforeShrink,proto3" json:"before_shrink,omitempty"`               // the epoch that ends goes into the trash, if that is on
+	Trash            TrashRule              `protobuf:"varint,411,opt,name=trash,proto3,enum=petal.meta.TrashRule" json:"trash,omitempty"`                       // since petal 0.5
 	SourceLostMs     *int64                 `protobuf:"varint,540,opt,name=source_lost_ms,json=sourceLostMs,proto3,oneof" json:"source_lost_ms,omitempty"`       // for a received snapshot, Disk.lost_ms of its source; 0 if that has no loss
 	SourceLastWrites bool                   `protobuf:"varint,541,opt,name=source_last_writes,json=sourceLastWrites,proto3" json:"source_last_writes,omitempty"` // Disk.last_writes of that source; only with source_lost_ms
 	unknownFields    protoimpl.UnknownFields
@@ -17282,6 +17333,13 @@ func (x *CutDisk) GetBeforeShrink() bool {
 		return x.BeforeShrink
 	}
 	return false
+}
+
+func (x *CutDisk) GetTrash() TrashRule {
+	if x != nil {
+		return x.Trash
+	}
+	return TrashRule_TRASH_DISPLACE
 }
 
 func (x *CutDisk) GetSourceLostMs() int64 {
@@ -17787,8 +17845,9 @@ func (x *UpdateDisk) GetIfNoGaps() bool {
 type DeleteDisk struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	InUse         bool                   `protobuf:"varint,2,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"` // hosts may be logged in, and so may remember its LUNs
-	Snapshots     bool                   `protobuf:"varint,120,opt,name=snapshots,proto3" json:"snapshots,omitempty"`    // delete its snapshots too
+	InUse         bool                   `protobuf:"varint,2,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"`              // hosts may be logged in, and so may remember its LUNs
+	Snapshots     bool                   `protobuf:"varint,120,opt,name=snapshots,proto3" json:"snapshots,omitempty"`                 // delete its snapshots too
+	Trash         TrashRule              `protobuf:"varint,3,opt,name=trash,proto3,enum=petal.meta.TrashRule" json:"trash,omitempty"` // since petal 0.5
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -17842,6 +17901,13 @@ func (x *DeleteDisk) GetSnapshots() bool {
 		return x.Snapshots
 	}
 	return false
+}
+
+func (x *DeleteDisk) GetTrash() TrashRule {
+	if x != nil {
+		return x.Trash
+	}
+	return TrashRule_TRASH_DISPLACE
 }
 
 // Trash holds the settings and counters of the trash. Its entries are disks.
@@ -21502,7 +21568,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05disks\x18\x02 \x03(\v2\x13.petal.meta.CutDiskR\x05disks\x124\n" +
 	"\bversions\x18\x03 \x03(\v2\x18.petal.meta.GMapVersionsR\bversions\x12\x16\n" +
 	"\x06labels\x18\x04 \x03(\tR\x06labels\x12\x17\n" +
-	"\ahold_on\x18\x05 \x01(\bR\x06holdOn\"\x89\x03\n" +
+	"\ahold_on\x18\x05 \x01(\bR\x06holdOn\"\xb7\x03\n" +
 	"\aCutDisk\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x1a\n" +
 	"\bsnapshot\x18\x02 \x01(\tR\bsnapshot\x12\x17\n" +
@@ -21514,7 +21580,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06of_cut\x18\x8d\x01 \x01(\fR\x05ofCut\x12\x1e\n" +
 	"\n" +
 	"created_ms\x18\x8e\x01 \x01(\x03R\tcreatedMs\x12$\n" +
-	"\rbefore_shrink\x18\x9a\x03 \x01(\bR\fbeforeShrink\x12*\n" +
+	"\rbefore_shrink\x18\x9a\x03 \x01(\bR\fbeforeShrink\x12,\n" +
+	"\x05trash\x18\x9b\x03 \x01(\x0e2\x15.petal.meta.TrashRuleR\x05trash\x12*\n" +
 	"\x0esource_lost_ms\x18\x9c\x04 \x01(\x03H\x00R\fsourceLostMs\x88\x01\x01\x12-\n" +
 	"\x12source_last_writes\x18\x9d\x04 \x01(\bR\x10sourceLastWritesB\x11\n" +
 	"\x0f_source_lost_ms\"4\n" +
@@ -21568,12 +21635,13 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"\b_if_sizeB\t\n" +
 	"\a_by_mapB\t\n" +
-	"\a_sender\"U\n" +
+	"\a_sender\"\x82\x01\n" +
 	"\n" +
 	"DeleteDisk\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x15\n" +
 	"\x06in_use\x18\x02 \x01(\bR\x05inUse\x12\x1c\n" +
-	"\tsnapshots\x18x \x01(\bR\tsnapshots\"\x97\x01\n" +
+	"\tsnapshots\x18x \x01(\bR\tsnapshots\x12+\n" +
+	"\x05trash\x18\x03 \x01(\x0e2\x15.petal.meta.TrashRuleR\x05trash\"\x97\x01\n" +
 	"\x05Trash\x12\x15\n" +
 	"\x06keep_s\x18\x01 \x01(\x04R\x05keepS\x12\x15\n" +
 	"\x06next_s\x18\x02 \x01(\x04R\x05nextS\x121\n" +
@@ -21752,7 +21820,12 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aLunRule\x12\x0f\n" +
 	"\vNEVER_AGAIN\x10\x00\x12\t\n" +
 	"\x05AVOID\x10\x01\x12\x12\n" +
-	"\x0eRESET_IF_EMPTY\x10\x02B\x1bZ\x19petal/cluster/meta/metapbb\x06proto3"
+	"\x0eRESET_IF_EMPTY\x10\x02*A\n" +
+	"\tTrashRule\x12\x12\n" +
+	"\x0eTRASH_DISPLACE\x10\x00\x12\x0e\n" +
+	"\n" +
+	"TRASH_KEEP\x10\x01\x12\x10\n" +
+	"\fTRASH_BYPASS\x10\x02B\x1bZ\x19petal/cluster/meta/metapbb\x06proto3"
 
 var (
 	file_cluster_meta_metapb_meta_proto_rawDescOnce sync.Once
@@ -21766,7 +21839,7 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 	return file_cluster_meta_metapb_meta_proto_rawDescData
 }
 
-var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
+var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
 var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 216)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(NodeKind)(0),               // 0: petal.meta.NodeKind
@@ -21775,527 +21848,530 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(ScrubFindingKind)(0),       // 3: petal.meta.ScrubFindingKind
 	(ReplicaRule)(0),            // 4: petal.meta.ReplicaRule
 	(LunRule)(0),                // 5: petal.meta.LunRule
-	(EmptyTrash_Reason)(0),      // 6: petal.meta.EmptyTrash.Reason
-	(*Record)(nil),              // 7: petal.meta.Record
-	(*Hard)(nil),                // 8: petal.meta.Hard
-	(*LogEntry)(nil),            // 9: petal.meta.LogEntry
-	(*Mark)(nil),                // 10: petal.meta.Mark
-	(*Proposal)(nil),            // 11: petal.meta.Proposal
-	(*Snapshot)(nil),            // 12: petal.meta.Snapshot
-	(*State)(nil),               // 13: petal.meta.State
-	(*Delivery)(nil),            // 14: petal.meta.Delivery
-	(*Destination)(nil),         // 15: petal.meta.Destination
-	(*SetDestination)(nil),      // 16: petal.meta.SetDestination
-	(*DropDestination)(nil),     // 17: petal.meta.DropDestination
-	(*People)(nil),              // 18: petal.meta.People
-	(*User)(nil),                // 19: petal.meta.User
-	(*LoginLink)(nil),           // 20: petal.meta.LoginLink
-	(*OpenID)(nil),              // 21: petal.meta.OpenID
-	(*AddUser)(nil),             // 22: petal.meta.AddUser
-	(*ChangeUser)(nil),          // 23: petal.meta.ChangeUser
-	(*RemoveUser)(nil),          // 24: petal.meta.RemoveUser
-	(*CreateLoginLink)(nil),     // 25: petal.meta.CreateLoginLink
-	(*UseLoginLink)(nil),        // 26: petal.meta.UseLoginLink
-	(*SetOpenID)(nil),           // 27: petal.meta.SetOpenID
-	(*Trouble)(nil),             // 28: petal.meta.Trouble
-	(*Guard)(nil),               // 29: petal.meta.Guard
-	(*RecreateRules)(nil),       // 30: petal.meta.RecreateRules
-	(*RenameSnapshot)(nil),      // 31: petal.meta.RenameSnapshot
-	(*Recovered)(nil),           // 32: petal.meta.Recovered
-	(*Former)(nil),              // 33: petal.meta.Former
-	(*Trust)(nil),               // 34: petal.meta.Trust
-	(*NodeKey)(nil),             // 35: petal.meta.NodeKey
-	(*Conf)(nil),                // 36: petal.meta.Conf
-	(*Session)(nil),             // 37: petal.meta.Session
-	(*Node)(nil),                // 38: petal.meta.Node
-	(*Brick)(nil),               // 39: petal.meta.Brick
-	(*Link)(nil),                // 40: petal.meta.Link
-	(*LinkMember)(nil),          // 41: petal.meta.LinkMember
-	(*Shards)(nil),              // 42: petal.meta.Shards
-	(*ShardPlace)(nil),          // 43: petal.meta.ShardPlace
-	(*Scrub)(nil),               // 44: petal.meta.Scrub
-	(*ScrubWindow)(nil),         // 45: petal.meta.ScrubWindow
-	(*Token)(nil),               // 46: petal.meta.Token
-	(*Access)(nil),              // 47: petal.meta.Access
-	(*Event)(nil),               // 48: petal.meta.Event
-	(*About)(nil),               // 49: petal.meta.About
-	(*GMap)(nil),                // 50: petal.meta.GMap
-	(*Family)(nil),              // 51: petal.meta.Family
-	(*Epoch)(nil),               // 52: petal.meta.Epoch
-	(*Reference)(nil),           // 53: petal.meta.Reference
-	(*AddReference)(nil),        // 54: petal.meta.AddReference
-	(*DiskSnapshot)(nil),        // 55: petal.meta.DiskSnapshot
-	(*Schedule)(nil),            // 56: petal.meta.Schedule
-	(*Clock)(nil),               // 57: petal.meta.Clock
-	(*Deadline)(nil),            // 58: petal.meta.Deadline
-	(*AdvanceClock)(nil),        // 59: petal.meta.AdvanceClock
-	(*LockSnapshot)(nil),        // 60: petal.meta.LockSnapshot
-	(*SetLockLimit)(nil),        // 61: petal.meta.SetLockLimit
-	(*PendingSchedule)(nil),     // 62: petal.meta.PendingSchedule
-	(*AutoLock)(nil),            // 63: petal.meta.AutoLock
-	(*SetAutoLock)(nil),         // 64: petal.meta.SetAutoLock
-	(*RecordRewrites)(nil),      // 65: petal.meta.RecordRewrites
-	(*Replication)(nil),         // 66: petal.meta.Replication
-	(*Replicated)(nil),          // 67: petal.meta.Replicated
-	(*BackupStore)(nil),         // 68: petal.meta.BackupStore
-	(*SetBackupStore)(nil),      // 69: petal.meta.SetBackupStore
-	(*BackupProof)(nil),         // 70: petal.meta.BackupProof
-	(*BackupDamage)(nil),        // 71: petal.meta.BackupDamage
-	(*NoteProof)(nil),           // 72: petal.meta.NoteProof
-	(*RemoveBackupStore)(nil),   // 73: petal.meta.RemoveBackupStore
-	(*BackupPlan)(nil),          // 74: petal.meta.BackupPlan
-	(*BackupResult)(nil),        // 75: petal.meta.BackupResult
-	(*RemoveBackupPlan)(nil),    // 76: petal.meta.RemoveBackupPlan
-	(*NoteBackup)(nil),          // 77: petal.meta.NoteBackup
-	(*Policy)(nil),              // 78: petal.meta.Policy
-	(*SetPolicy)(nil),           // 79: petal.meta.SetPolicy
-	(*RemovePolicy)(nil),        // 80: petal.meta.RemovePolicy
-	(*ReleaseDisks)(nil),        // 81: petal.meta.ReleaseDisks
-	(*BackupsDeleted)(nil),      // 82: petal.meta.BackupsDeleted
-	(*PendingPolicy)(nil),       // 83: petal.meta.PendingPolicy
-	(*PolicyMember)(nil),        // 84: petal.meta.PolicyMember
-	(*ExpiringBackups)(nil),     // 85: petal.meta.ExpiringBackups
-	(*Hold)(nil),                // 86: petal.meta.Hold
-	(*Disk)(nil),                // 87: petal.meta.Disk
-	(*Limits)(nil),              // 88: petal.meta.Limits
-	(*Restore)(nil),             // 89: petal.meta.Restore
-	(*RestoreStatus)(nil),       // 90: petal.meta.RestoreStatus
-	(*NoteRestore)(nil),         // 91: petal.meta.NoteRestore
-	(*CancelRestore)(nil),       // 92: petal.meta.CancelRestore
-	(*DiskCopy)(nil),            // 93: petal.meta.DiskCopy
-	(*Conversion)(nil),          // 94: petal.meta.Conversion
-	(*Lun)(nil),                 // 95: petal.meta.Lun
-	(*Chap)(nil),                // 96: petal.meta.Chap
-	(*Target)(nil),              // 97: petal.meta.Target
-	(*InitiatorGroup)(nil),      // 98: petal.meta.InitiatorGroup
-	(*ChangeHost)(nil),          // 99: petal.meta.ChangeHost
-	(*ChapUser)(nil),            // 100: petal.meta.ChapUser
-	(*ChangeGroup)(nil),         // 101: petal.meta.ChangeGroup
-	(*LimitTarget)(nil),         // 102: petal.meta.LimitTarget
-	(*MaskLun)(nil),             // 103: petal.meta.MaskLun
-	(*SetChapUser)(nil),         // 104: petal.meta.SetChapUser
-	(*RenameTarget)(nil),        // 105: petal.meta.RenameTarget
-	(*Reencrypt)(nil),           // 106: petal.meta.Reencrypt
-	(*Reencrypted)(nil),         // 107: petal.meta.Reencrypted
-	(*Reservation)(nil),         // 108: petal.meta.Reservation
-	(*Retired)(nil),             // 109: petal.meta.Retired
-	(*Command)(nil),             // 110: petal.meta.Command
-	(*BoundName)(nil),           // 111: petal.meta.BoundName
-	(*Init)(nil),                // 112: petal.meta.Init
-	(*Start)(nil),               // 113: petal.meta.Start
-	(*SeenLink)(nil),            // 114: petal.meta.SeenLink
-	(*Join)(nil),                // 115: petal.meta.Join
-	(*ReplaceNode)(nil),         // 116: petal.meta.ReplaceNode
-	(*FoundBrick)(nil),          // 117: petal.meta.FoundBrick
-	(*Leave)(nil),               // 118: petal.meta.Leave
-	(*Confirm)(nil),             // 119: petal.meta.Confirm
-	(*OpenBrick)(nil),           // 120: petal.meta.OpenBrick
-	(*BrickSequences)(nil),      // 121: petal.meta.BrickSequences
-	(*BrickSequence)(nil),       // 122: petal.meta.BrickSequence
-	(*DrainBrick)(nil),          // 123: petal.meta.DrainBrick
-	(*RemoveBrick)(nil),         // 124: petal.meta.RemoveBrick
-	(*ReplaceBrick)(nil),        // 125: petal.meta.ReplaceBrick
-	(*BrickResponds)(nil),       // 126: petal.meta.BrickResponds
-	(*Gap)(nil),                 // 127: petal.meta.Gap
-	(*AcceptLoss)(nil),          // 128: petal.meta.AcceptLoss
-	(*SealsRestored)(nil),       // 129: petal.meta.SealsRestored
-	(*KeptCopies)(nil),          // 130: petal.meta.KeptCopies
-	(*KeptCopy)(nil),            // 131: petal.meta.KeptCopy
-	(*Salvage)(nil),             // 132: petal.meta.Salvage
-	(*UpdateKept)(nil),          // 133: petal.meta.UpdateKept
-	(*LostBlocks)(nil),          // 134: petal.meta.LostBlocks
-	(*LostPart)(nil),            // 135: petal.meta.LostPart
-	(*OverwrittenGap)(nil),      // 136: petal.meta.OverwrittenGap
-	(*Reopen)(nil),              // 137: petal.meta.Reopen
-	(*Reconfigure)(nil),         // 138: petal.meta.Reconfigure
-	(*LinkChange)(nil),          // 139: petal.meta.LinkChange
-	(*Fence)(nil),               // 140: petal.meta.Fence
-	(*FenceConfirm)(nil),        // 141: petal.meta.FenceConfirm
-	(*Rejoined)(nil),            // 142: petal.meta.Rejoined
-	(*Diverged)(nil),            // 143: petal.meta.Diverged
-	(*Filled)(nil),              // 144: petal.meta.Filled
-	(*AddMember)(nil),           // 145: petal.meta.AddMember
-	(*DropMember)(nil),          // 146: petal.meta.DropMember
-	(*MoveShards)(nil),          // 147: petal.meta.MoveShards
-	(*ShardsChecked)(nil),       // 148: petal.meta.ShardsChecked
-	(*Freeze)(nil),              // 149: petal.meta.Freeze
-	(*SetScrub)(nil),            // 150: petal.meta.SetScrub
-	(*Scrubbed)(nil),            // 151: petal.meta.Scrubbed
-	(*ScrubFinding)(nil),        // 152: petal.meta.ScrubFinding
-	(*Drain)(nil),               // 153: petal.meta.Drain
-	(*Maintain)(nil),            // 154: petal.meta.Maintain
-	(*Rebalance)(nil),           // 155: petal.meta.Rebalance
-	(*ForceLink)(nil),           // 156: petal.meta.ForceLink
-	(*BumpVVer)(nil),            // 157: petal.meta.BumpVVer
-	(*CompleteBarrier)(nil),     // 158: petal.meta.CompleteBarrier
-	(*BarrierAnswer)(nil),       // 159: petal.meta.BarrierAnswer
-	(*CreateToken)(nil),         // 160: petal.meta.CreateToken
-	(*DeleteToken)(nil),         // 161: petal.meta.DeleteToken
-	(*RemoveAccess)(nil),        // 162: petal.meta.RemoveAccess
-	(*ChangeAccess)(nil),        // 163: petal.meta.ChangeAccess
-	(*NoteArrival)(nil),         // 164: petal.meta.NoteArrival
-	(*SetCA)(nil),               // 165: petal.meta.SetCA
-	(*UpdateNode)(nil),          // 166: petal.meta.UpdateNode
-	(*SetTimeScale)(nil),        // 167: petal.meta.SetTimeScale
-	(*Classes)(nil),             // 168: petal.meta.Classes
-	(*SetBrickClass)(nil),       // 169: petal.meta.SetBrickClass
-	(*RenameClass)(nil),         // 170: petal.meta.RenameClass
-	(*SetDefaultClass)(nil),     // 171: petal.meta.SetDefaultClass
-	(*RequireEncryption)(nil),   // 172: petal.meta.RequireEncryption
-	(*AdvanceTimeScale)(nil),    // 173: petal.meta.AdvanceTimeScale
-	(*Hosts)(nil),               // 174: petal.meta.Hosts
-	(*BrickFailed)(nil),         // 175: petal.meta.BrickFailed
-	(*BrickSpace)(nil),          // 176: petal.meta.BrickSpace
-	(*Note)(nil),                // 177: petal.meta.Note
-	(*CreateDisk)(nil),          // 178: petal.meta.CreateDisk
-	(*StepCopy)(nil),            // 179: petal.meta.StepCopy
-	(*AdvanceConversion)(nil),   // 180: petal.meta.AdvanceConversion
-	(*CopyVerified)(nil),        // 181: petal.meta.CopyVerified
-	(*ReleaseHold)(nil),         // 182: petal.meta.ReleaseHold
-	(*Cut)(nil),                 // 183: petal.meta.Cut
-	(*CutDisk)(nil),             // 184: petal.meta.CutDisk
-	(*GMapVersions)(nil),        // 185: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),      // 186: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil),   // 187: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),      // 188: petal.meta.NoteReplicated
-	(*MergeEpoch)(nil),          // 189: petal.meta.MergeEpoch
-	(*DeleteSnapshot)(nil),      // 190: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),          // 191: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),          // 192: petal.meta.DeleteDisk
-	(*Trash)(nil),               // 193: petal.meta.Trash
-	(*TrashEntry)(nil),          // 194: petal.meta.TrashEntry
-	(*SetTrash)(nil),            // 195: petal.meta.SetTrash
-	(*ShortenTrash)(nil),        // 196: petal.meta.ShortenTrash
-	(*RestoreTrash)(nil),        // 197: petal.meta.RestoreTrash
-	(*EmptyTrash)(nil),          // 198: petal.meta.EmptyTrash
-	(*FamilyFreed)(nil),         // 199: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),        // 200: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),        // 201: petal.meta.DeleteTarget
-	(*MapLun)(nil),              // 202: petal.meta.MapLun
-	(*UnmapLun)(nil),            // 203: petal.meta.UnmapLun
-	(*SetAcl)(nil),              // 204: petal.meta.SetAcl
-	(*SetChap)(nil),             // 205: petal.meta.SetChap
-	(*SwapReservation)(nil),     // 206: petal.meta.SwapReservation
-	(*Message)(nil),             // 207: petal.meta.Message
-	(*Forgot)(nil),              // 208: petal.meta.Forgot
-	(*Renew)(nil),               // 209: petal.meta.Renew
-	(*Observed)(nil),            // 210: petal.meta.Observed
-	(*Finding)(nil),             // 211: petal.meta.Finding
-	(*Grant)(nil),               // 212: petal.meta.Grant
-	(*Propose)(nil),             // 213: petal.meta.Propose
-	(*Refused)(nil),             // 214: petal.meta.Refused
-	(*Piece)(nil),               // 215: petal.meta.Piece
-	(*PieceAck)(nil),            // 216: petal.meta.PieceAck
-	(*Complaint)(nil),           // 217: petal.meta.Complaint
-	(*Release)(nil),             // 218: petal.meta.Release
-	(*Death)(nil),               // 219: petal.meta.Death
-	(*ChangeHost_Gift)(nil),     // 220: petal.meta.ChangeHost.Gift
-	(*LimitTarget_Texts)(nil),   // 221: petal.meta.LimitTarget.Texts
-	(*LimitTarget_Numbers)(nil), // 222: petal.meta.LimitTarget.Numbers
+	(TrashRule)(0),              // 6: petal.meta.TrashRule
+	(EmptyTrash_Reason)(0),      // 7: petal.meta.EmptyTrash.Reason
+	(*Record)(nil),              // 8: petal.meta.Record
+	(*Hard)(nil),                // 9: petal.meta.Hard
+	(*LogEntry)(nil),            // 10: petal.meta.LogEntry
+	(*Mark)(nil),                // 11: petal.meta.Mark
+	(*Proposal)(nil),            // 12: petal.meta.Proposal
+	(*Snapshot)(nil),            // 13: petal.meta.Snapshot
+	(*State)(nil),               // 14: petal.meta.State
+	(*Delivery)(nil),            // 15: petal.meta.Delivery
+	(*Destination)(nil),         // 16: petal.meta.Destination
+	(*SetDestination)(nil),      // 17: petal.meta.SetDestination
+	(*DropDestination)(nil),     // 18: petal.meta.DropDestination
+	(*People)(nil),              // 19: petal.meta.People
+	(*User)(nil),                // 20: petal.meta.User
+	(*LoginLink)(nil),           // 21: petal.meta.LoginLink
+	(*OpenID)(nil),              // 22: petal.meta.OpenID
+	(*AddUser)(nil),             // 23: petal.meta.AddUser
+	(*ChangeUser)(nil),          // 24: petal.meta.ChangeUser
+	(*RemoveUser)(nil),          // 25: petal.meta.RemoveUser
+	(*CreateLoginLink)(nil),     // 26: petal.meta.CreateLoginLink
+	(*UseLoginLink)(nil),        // 27: petal.meta.UseLoginLink
+	(*SetOpenID)(nil),           // 28: petal.meta.SetOpenID
+	(*Trouble)(nil),             // 29: petal.meta.Trouble
+	(*Guard)(nil),               // 30: petal.meta.Guard
+	(*RecreateRules)(nil),       // 31: petal.meta.RecreateRules
+	(*RenameSnapshot)(nil),      // 32: petal.meta.RenameSnapshot
+	(*Recovered)(nil),           // 33: petal.meta.Recovered
+	(*Former)(nil),              // 34: petal.meta.Former
+	(*Trust)(nil),               // 35: petal.meta.Trust
+	(*NodeKey)(nil),             // 36: petal.meta.NodeKey
+	(*Conf)(nil),                // 37: petal.meta.Conf
+	(*Session)(nil),             // 38: petal.meta.Session
+	(*Node)(nil),                // 39: petal.meta.Node
+	(*Brick)(nil),               // 40: petal.meta.Brick
+	(*Link)(nil),                // 41: petal.meta.Link
+	(*LinkMember)(nil),          // 42: petal.meta.LinkMember
+	(*Shards)(nil),              // 43: petal.meta.Shards
+	(*ShardPlace)(nil),          // 44: petal.meta.ShardPlace
+	(*Scrub)(nil),               // 45: petal.meta.Scrub
+	(*ScrubWindow)(nil),         // 46: petal.meta.ScrubWindow
+	(*Token)(nil),               // 47: petal.meta.Token
+	(*Access)(nil),              // 48: petal.meta.Access
+	(*Event)(nil),               // 49: petal.meta.Event
+	(*About)(nil),               // 50: petal.meta.About
+	(*GMap)(nil),                // 51: petal.meta.GMap
+	(*Family)(nil),              // 52: petal.meta.Family
+	(*Epoch)(nil),               // 53: petal.meta.Epoch
+	(*Reference)(nil),           // 54: petal.meta.Reference
+	(*AddReference)(nil),        // 55: petal.meta.AddReference
+	(*DiskSnapshot)(nil),        // 56: petal.meta.DiskSnapshot
+	(*Schedule)(nil),            // 57: petal.meta.Schedule
+	(*Clock)(nil),               // 58: petal.meta.Clock
+	(*Deadline)(nil),            // 59: petal.meta.Deadline
+	(*AdvanceClock)(nil),        // 60: petal.meta.AdvanceClock
+	(*LockSnapshot)(nil),        // 61: petal.meta.LockSnapshot
+	(*SetLockLimit)(nil),        // 62: petal.meta.SetLockLimit
+	(*PendingSchedule)(nil),     // 63: petal.meta.PendingSchedule
+	(*AutoLock)(nil),            // 64: petal.meta.AutoLock
+	(*SetAutoLock)(nil),         // 65: petal.meta.SetAutoLock
+	(*RecordRewrites)(nil),      // 66: petal.meta.RecordRewrites
+	(*Replication)(nil),         // 67: petal.meta.Replication
+	(*Replicated)(nil),          // 68: petal.meta.Replicated
+	(*BackupStore)(nil),         // 69: petal.meta.BackupStore
+	(*SetBackupStore)(nil),      // 70: petal.meta.SetBackupStore
+	(*BackupProof)(nil),         // 71: petal.meta.BackupProof
+	(*BackupDamage)(nil),        // 72: petal.meta.BackupDamage
+	(*NoteProof)(nil),           // 73: petal.meta.NoteProof
+	(*RemoveBackupStore)(nil),   // 74: petal.meta.RemoveBackupStore
+	(*BackupPlan)(nil),          // 75: petal.meta.BackupPlan
+	(*BackupResult)(nil),        // 76: petal.meta.BackupResult
+	(*RemoveBackupPlan)(nil),    // 77: petal.meta.RemoveBackupPlan
+	(*NoteBackup)(nil),          // 78: petal.meta.NoteBackup
+	(*Policy)(nil),              // 79: petal.meta.Policy
+	(*SetPolicy)(nil),           // 80: petal.meta.SetPolicy
+	(*RemovePolicy)(nil),        // 81: petal.meta.RemovePolicy
+	(*ReleaseDisks)(nil),        // 82: petal.meta.ReleaseDisks
+	(*BackupsDeleted)(nil),      // 83: petal.meta.BackupsDeleted
+	(*PendingPolicy)(nil),       // 84: petal.meta.PendingPolicy
+	(*PolicyMember)(nil),        // 85: petal.meta.PolicyMember
+	(*ExpiringBackups)(nil),     // 86: petal.meta.ExpiringBackups
+	(*Hold)(nil),                // 87: petal.meta.Hold
+	(*Disk)(nil),                // 88: petal.meta.Disk
+	(*Limits)(nil),              // 89: petal.meta.Limits
+	(*Restore)(nil),             // 90: petal.meta.Restore
+	(*RestoreStatus)(nil),       // 91: petal.meta.RestoreStatus
+	(*NoteRestore)(nil),         // 92: petal.meta.NoteRestore
+	(*CancelRestore)(nil),       // 93: petal.meta.CancelRestore
+	(*DiskCopy)(nil),            // 94: petal.meta.DiskCopy
+	(*Conversion)(nil),          // 95: petal.meta.Conversion
+	(*Lun)(nil),                 // 96: petal.meta.Lun
+	(*Chap)(nil),                // 97: petal.meta.Chap
+	(*Target)(nil),              // 98: petal.meta.Target
+	(*InitiatorGroup)(nil),      // 99: petal.meta.InitiatorGroup
+	(*ChangeHost)(nil),          // 100: petal.meta.ChangeHost
+	(*ChapUser)(nil),            // 101: petal.meta.ChapUser
+	(*ChangeGroup)(nil),         // 102: petal.meta.ChangeGroup
+	(*LimitTarget)(nil),         // 103: petal.meta.LimitTarget
+	(*MaskLun)(nil),             // 104: petal.meta.MaskLun
+	(*SetChapUser)(nil),         // 105: petal.meta.SetChapUser
+	(*RenameTarget)(nil),        // 106: petal.meta.RenameTarget
+	(*Reencrypt)(nil),           // 107: petal.meta.Reencrypt
+	(*Reencrypted)(nil),         // 108: petal.meta.Reencrypted
+	(*Reservation)(nil),         // 109: petal.meta.Reservation
+	(*Retired)(nil),             // 110: petal.meta.Retired
+	(*Command)(nil),             // 111: petal.meta.Command
+	(*BoundName)(nil),           // 112: petal.meta.BoundName
+	(*Init)(nil),                // 113: petal.meta.Init
+	(*Start)(nil),               // 114: petal.meta.Start
+	(*SeenLink)(nil),            // 115: petal.meta.SeenLink
+	(*Join)(nil),                // 116: petal.meta.Join
+	(*ReplaceNode)(nil),         // 117: petal.meta.ReplaceNode
+	(*FoundBrick)(nil),          // 118: petal.meta.FoundBrick
+	(*Leave)(nil),               // 119: petal.meta.Leave
+	(*Confirm)(nil),             // 120: petal.meta.Confirm
+	(*OpenBrick)(nil),           // 121: petal.meta.OpenBrick
+	(*BrickSequences)(nil),      // 122: petal.meta.BrickSequences
+	(*BrickSequence)(nil),       // 123: petal.meta.BrickSequence
+	(*DrainBrick)(nil),          // 124: petal.meta.DrainBrick
+	(*RemoveBrick)(nil),         // 125: petal.meta.RemoveBrick
+	(*ReplaceBrick)(nil),        // 126: petal.meta.ReplaceBrick
+	(*BrickResponds)(nil),       // 127: petal.meta.BrickResponds
+	(*Gap)(nil),                 // 128: petal.meta.Gap
+	(*AcceptLoss)(nil),          // 129: petal.meta.AcceptLoss
+	(*SealsRestored)(nil),       // 130: petal.meta.SealsRestored
+	(*KeptCopies)(nil),          // 131: petal.meta.KeptCopies
+	(*KeptCopy)(nil),            // 132: petal.meta.KeptCopy
+	(*Salvage)(nil),             // 133: petal.meta.Salvage
+	(*UpdateKept)(nil),          // 134: petal.meta.UpdateKept
+	(*LostBlocks)(nil),          // 135: petal.meta.LostBlocks
+	(*LostPart)(nil),            // 136: petal.meta.LostPart
+	(*OverwrittenGap)(nil),      // 137: petal.meta.OverwrittenGap
+	(*Reopen)(nil),              // 138: petal.meta.Reopen
+	(*Reconfigure)(nil),         // 139: petal.meta.Reconfigure
+	(*LinkChange)(nil),          // 140: petal.meta.LinkChange
+	(*Fence)(nil),               // 141: petal.meta.Fence
+	(*FenceConfirm)(nil),        // 142: petal.meta.FenceConfirm
+	(*Rejoined)(nil),            // 143: petal.meta.Rejoined
+	(*Diverged)(nil),            // 144: petal.meta.Diverged
+	(*Filled)(nil),              // 145: petal.meta.Filled
+	(*AddMember)(nil),           // 146: petal.meta.AddMember
+	(*DropMember)(nil),          // 147: petal.meta.DropMember
+	(*MoveShards)(nil),          // 148: petal.meta.MoveShards
+	(*ShardsChecked)(nil),       // 149: petal.meta.ShardsChecked
+	(*Freeze)(nil),              // 150: petal.meta.Freeze
+	(*SetScrub)(nil),            // 151: petal.meta.SetScrub
+	(*Scrubbed)(nil),            // 152: petal.meta.Scrubbed
+	(*ScrubFinding)(nil),        // 153: petal.meta.ScrubFinding
+	(*Drain)(nil),               // 154: petal.meta.Drain
+	(*Maintain)(nil),            // 155: petal.meta.Maintain
+	(*Rebalance)(nil),           // 156: petal.meta.Rebalance
+	(*ForceLink)(nil),           // 157: petal.meta.ForceLink
+	(*BumpVVer)(nil),            // 158: petal.meta.BumpVVer
+	(*CompleteBarrier)(nil),     // 159: petal.meta.CompleteBarrier
+	(*BarrierAnswer)(nil),       // 160: petal.meta.BarrierAnswer
+	(*CreateToken)(nil),         // 161: petal.meta.CreateToken
+	(*DeleteToken)(nil),         // 162: petal.meta.DeleteToken
+	(*RemoveAccess)(nil),        // 163: petal.meta.RemoveAccess
+	(*ChangeAccess)(nil),        // 164: petal.meta.ChangeAccess
+	(*NoteArrival)(nil),         // 165: petal.meta.NoteArrival
+	(*SetCA)(nil),               // 166: petal.meta.SetCA
+	(*UpdateNode)(nil),          // 167: petal.meta.UpdateNode
+	(*SetTimeScale)(nil),        // 168: petal.meta.SetTimeScale
+	(*Classes)(nil),             // 169: petal.meta.Classes
+	(*SetBrickClass)(nil),       // 170: petal.meta.SetBrickClass
+	(*RenameClass)(nil),         // 171: petal.meta.RenameClass
+	(*SetDefaultClass)(nil),     // 172: petal.meta.SetDefaultClass
+	(*RequireEncryption)(nil),   // 173: petal.meta.RequireEncryption
+	(*AdvanceTimeScale)(nil),    // 174: petal.meta.AdvanceTimeScale
+	(*Hosts)(nil),               // 175: petal.meta.Hosts
+	(*BrickFailed)(nil),         // 176: petal.meta.BrickFailed
+	(*BrickSpace)(nil),          // 177: petal.meta.BrickSpace
+	(*Note)(nil),                // 178: petal.meta.Note
+	(*CreateDisk)(nil),          // 179: petal.meta.CreateDisk
+	(*StepCopy)(nil),            // 180: petal.meta.StepCopy
+	(*AdvanceConversion)(nil),   // 181: petal.meta.AdvanceConversion
+	(*CopyVerified)(nil),        // 182: petal.meta.CopyVerified
+	(*ReleaseHold)(nil),         // 183: petal.meta.ReleaseHold
+	(*Cut)(nil),                 // 184: petal.meta.Cut
+	(*CutDisk)(nil),             // 185: petal.meta.CutDisk
+	(*GMapVersions)(nil),        // 186: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),      // 187: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil),   // 188: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),      // 189: petal.meta.NoteReplicated
+	(*MergeEpoch)(nil),          // 190: petal.meta.MergeEpoch
+	(*DeleteSnapshot)(nil),      // 191: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),          // 192: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),          // 193: petal.meta.DeleteDisk
+	(*Trash)(nil),               // 194: petal.meta.Trash
+	(*TrashEntry)(nil),          // 195: petal.meta.TrashEntry
+	(*SetTrash)(nil),            // 196: petal.meta.SetTrash
+	(*ShortenTrash)(nil),        // 197: petal.meta.ShortenTrash
+	(*RestoreTrash)(nil),        // 198: petal.meta.RestoreTrash
+	(*EmptyTrash)(nil),          // 199: petal.meta.EmptyTrash
+	(*FamilyFreed)(nil),         // 200: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),        // 201: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),        // 202: petal.meta.DeleteTarget
+	(*MapLun)(nil),              // 203: petal.meta.MapLun
+	(*UnmapLun)(nil),            // 204: petal.meta.UnmapLun
+	(*SetAcl)(nil),              // 205: petal.meta.SetAcl
+	(*SetChap)(nil),             // 206: petal.meta.SetChap
+	(*SwapReservation)(nil),     // 207: petal.meta.SwapReservation
+	(*Message)(nil),             // 208: petal.meta.Message
+	(*Forgot)(nil),              // 209: petal.meta.Forgot
+	(*Renew)(nil),               // 210: petal.meta.Renew
+	(*Observed)(nil),            // 211: petal.meta.Observed
+	(*Finding)(nil),             // 212: petal.meta.Finding
+	(*Grant)(nil),               // 213: petal.meta.Grant
+	(*Propose)(nil),             // 214: petal.meta.Propose
+	(*Refused)(nil),             // 215: petal.meta.Refused
+	(*Piece)(nil),               // 216: petal.meta.Piece
+	(*PieceAck)(nil),            // 217: petal.meta.PieceAck
+	(*Complaint)(nil),           // 218: petal.meta.Complaint
+	(*Release)(nil),             // 219: petal.meta.Release
+	(*Death)(nil),               // 220: petal.meta.Death
+	(*ChangeHost_Gift)(nil),     // 221: petal.meta.ChangeHost.Gift
+	(*LimitTarget_Texts)(nil),   // 222: petal.meta.LimitTarget.Texts
+	(*LimitTarget_Numbers)(nil), // 223: petal.meta.LimitTarget.Numbers
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
-	8,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
-	9,   // 1: petal.meta.Record.entries:type_name -> petal.meta.LogEntry
-	10,  // 2: petal.meta.Record.snapshot:type_name -> petal.meta.Mark
-	110, // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
-	13,  // 4: petal.meta.Snapshot.state:type_name -> petal.meta.State
-	38,  // 5: petal.meta.State.nodes:type_name -> petal.meta.Node
-	50,  // 6: petal.meta.State.gmaps:type_name -> petal.meta.GMap
-	51,  // 7: petal.meta.State.families:type_name -> petal.meta.Family
-	87,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
-	97,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
-	96,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
-	108, // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
-	109, // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
-	40,  // 13: petal.meta.State.links:type_name -> petal.meta.Link
-	36,  // 14: petal.meta.State.conf:type_name -> petal.meta.Conf
-	37,  // 15: petal.meta.State.sessions:type_name -> petal.meta.Session
-	46,  // 16: petal.meta.State.tokens:type_name -> petal.meta.Token
-	48,  // 17: petal.meta.State.events:type_name -> petal.meta.Event
-	34,  // 18: petal.meta.State.trust:type_name -> petal.meta.Trust
-	32,  // 19: petal.meta.State.recovered:type_name -> petal.meta.Recovered
-	33,  // 20: petal.meta.State.former:type_name -> petal.meta.Former
-	109, // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
-	47,  // 22: petal.meta.State.access:type_name -> petal.meta.Access
-	98,  // 23: petal.meta.State.initiator_groups:type_name -> petal.meta.InitiatorGroup
-	55,  // 24: petal.meta.State.snapshots:type_name -> petal.meta.DiskSnapshot
-	86,  // 25: petal.meta.State.holds:type_name -> petal.meta.Hold
-	56,  // 26: petal.meta.State.schedules:type_name -> petal.meta.Schedule
-	57,  // 27: petal.meta.State.clock:type_name -> petal.meta.Clock
-	62,  // 28: petal.meta.State.pending_schedules:type_name -> petal.meta.PendingSchedule
-	63,  // 29: petal.meta.State.auto_locks:type_name -> petal.meta.AutoLock
-	66,  // 30: petal.meta.State.replications:type_name -> petal.meta.Replication
-	68,  // 31: petal.meta.State.backup_stores:type_name -> petal.meta.BackupStore
-	74,  // 32: petal.meta.State.backup_plans:type_name -> petal.meta.BackupPlan
-	70,  // 33: petal.meta.State.backup_proofs:type_name -> petal.meta.BackupProof
-	78,  // 34: petal.meta.State.policies:type_name -> petal.meta.Policy
-	83,  // 35: petal.meta.State.pending_policies:type_name -> petal.meta.PendingPolicy
-	84,  // 36: petal.meta.State.policy_members:type_name -> petal.meta.PolicyMember
-	85,  // 37: petal.meta.State.expiring_backups:type_name -> petal.meta.ExpiringBackups
-	89,  // 38: petal.meta.State.restores:type_name -> petal.meta.Restore
-	42,  // 39: petal.meta.State.shards:type_name -> petal.meta.Shards
-	44,  // 40: petal.meta.State.scrub:type_name -> petal.meta.Scrub
-	151, // 41: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
-	14,  // 42: petal.meta.State.deliveries:type_name -> petal.meta.Delivery
-	18,  // 43: petal.meta.State.people:type_name -> petal.meta.People
-	15,  // 44: petal.meta.State.destinations:type_name -> petal.meta.Destination
-	28,  // 45: petal.meta.State.troubles:type_name -> petal.meta.Trouble
-	193, // 46: petal.meta.State.trash:type_name -> petal.meta.Trash
-	29,  // 47: petal.meta.State.guards:type_name -> petal.meta.Guard
-	134, // 48: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
-	130, // 49: petal.meta.State.kept:type_name -> petal.meta.KeptCopies
-	19,  // 50: petal.meta.People.users:type_name -> petal.meta.User
-	20,  // 51: petal.meta.People.links:type_name -> petal.meta.LoginLink
-	21,  // 52: petal.meta.People.provider:type_name -> petal.meta.OpenID
-	21,  // 53: petal.meta.SetOpenID.provider:type_name -> petal.meta.OpenID
-	49,  // 54: petal.meta.Trouble.about:type_name -> petal.meta.About
-	97,  // 55: petal.meta.Guard.target:type_name -> petal.meta.Target
-	98,  // 56: petal.meta.RecreateRules.group:type_name -> petal.meta.InitiatorGroup
-	29,  // 57: petal.meta.RecreateRules.target:type_name -> petal.meta.Guard
-	35,  // 58: petal.meta.Trust.keys:type_name -> petal.meta.NodeKey
+	9,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
+	10,  // 1: petal.meta.Record.entries:type_name -> petal.meta.LogEntry
+	11,  // 2: petal.meta.Record.snapshot:type_name -> petal.meta.Mark
+	111, // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
+	14,  // 4: petal.meta.Snapshot.state:type_name -> petal.meta.State
+	39,  // 5: petal.meta.State.nodes:type_name -> petal.meta.Node
+	51,  // 6: petal.meta.State.gmaps:type_name -> petal.meta.GMap
+	52,  // 7: petal.meta.State.families:type_name -> petal.meta.Family
+	88,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
+	98,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
+	97,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
+	109, // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
+	110, // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
+	41,  // 13: petal.meta.State.links:type_name -> petal.meta.Link
+	37,  // 14: petal.meta.State.conf:type_name -> petal.meta.Conf
+	38,  // 15: petal.meta.State.sessions:type_name -> petal.meta.Session
+	47,  // 16: petal.meta.State.tokens:type_name -> petal.meta.Token
+	49,  // 17: petal.meta.State.events:type_name -> petal.meta.Event
+	35,  // 18: petal.meta.State.trust:type_name -> petal.meta.Trust
+	33,  // 19: petal.meta.State.recovered:type_name -> petal.meta.Recovered
+	34,  // 20: petal.meta.State.former:type_name -> petal.meta.Former
+	110, // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
+	48,  // 22: petal.meta.State.access:type_name -> petal.meta.Access
+	99,  // 23: petal.meta.State.initiator_groups:type_name -> petal.meta.InitiatorGroup
+	56,  // 24: petal.meta.State.snapshots:type_name -> petal.meta.DiskSnapshot
+	87,  // 25: petal.meta.State.holds:type_name -> petal.meta.Hold
+	57,  // 26: petal.meta.State.schedules:type_name -> petal.meta.Schedule
+	58,  // 27: petal.meta.State.clock:type_name -> petal.meta.Clock
+	63,  // 28: petal.meta.State.pending_schedules:type_name -> petal.meta.PendingSchedule
+	64,  // 29: petal.meta.State.auto_locks:type_name -> petal.meta.AutoLock
+	67,  // 30: petal.meta.State.replications:type_name -> petal.meta.Replication
+	69,  // 31: petal.meta.State.backup_stores:type_name -> petal.meta.BackupStore
+	75,  // 32: petal.meta.State.backup_plans:type_name -> petal.meta.BackupPlan
+	71,  // 33: petal.meta.State.backup_proofs:type_name -> petal.meta.BackupProof
+	79,  // 34: petal.meta.State.policies:type_name -> petal.meta.Policy
+	84,  // 35: petal.meta.State.pending_policies:type_name -> petal.meta.PendingPolicy
+	85,  // 36: petal.meta.State.policy_members:type_name -> petal.meta.PolicyMember
+	86,  // 37: petal.meta.State.expiring_backups:type_name -> petal.meta.ExpiringBackups
+	90,  // 38: petal.meta.State.restores:type_name -> petal.meta.Restore
+	43,  // 39: petal.meta.State.shards:type_name -> petal.meta.Shards
+	45,  // 40: petal.meta.State.scrub:type_name -> petal.meta.Scrub
+	152, // 41: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
+	15,  // 42: petal.meta.State.deliveries:type_name -> petal.meta.Delivery
+	19,  // 43: petal.meta.State.people:type_name -> petal.meta.People
+	16,  // 44: petal.meta.State.destinations:type_name -> petal.meta.Destination
+	29,  // 45: petal.meta.State.troubles:type_name -> petal.meta.Trouble
+	194, // 46: petal.meta.State.trash:type_name -> petal.meta.Trash
+	30,  // 47: petal.meta.State.guards:type_name -> petal.meta.Guard
+	135, // 48: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
+	131, // 49: petal.meta.State.kept:type_name -> petal.meta.KeptCopies
+	20,  // 50: petal.meta.People.users:type_name -> petal.meta.User
+	21,  // 51: petal.meta.People.links:type_name -> petal.meta.LoginLink
+	22,  // 52: petal.meta.People.provider:type_name -> petal.meta.OpenID
+	22,  // 53: petal.meta.SetOpenID.provider:type_name -> petal.meta.OpenID
+	50,  // 54: petal.meta.Trouble.about:type_name -> petal.meta.About
+	98,  // 55: petal.meta.Guard.target:type_name -> petal.meta.Target
+	99,  // 56: petal.meta.RecreateRules.group:type_name -> petal.meta.InitiatorGroup
+	30,  // 57: petal.meta.RecreateRules.target:type_name -> petal.meta.Guard
+	36,  // 58: petal.meta.Trust.keys:type_name -> petal.meta.NodeKey
 	0,   // 59: petal.meta.Node.kind:type_name -> petal.meta.NodeKind
-	39,  // 60: petal.meta.Node.further:type_name -> petal.meta.Brick
-	41,  // 61: petal.meta.Link.members:type_name -> petal.meta.LinkMember
-	43,  // 62: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
-	41,  // 63: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
-	41,  // 64: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
-	45,  // 65: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
-	49,  // 66: petal.meta.Event.about:type_name -> petal.meta.About
-	168, // 67: petal.meta.GMap.classes:type_name -> petal.meta.Classes
-	52,  // 68: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
-	53,  // 69: petal.meta.Epoch.references:type_name -> petal.meta.Reference
-	53,  // 70: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
-	58,  // 71: petal.meta.DiskSnapshot.lock:type_name -> petal.meta.Deadline
-	127, // 72: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
-	58,  // 73: petal.meta.DiskSnapshot.expires:type_name -> petal.meta.Deadline
-	56,  // 74: petal.meta.PendingSchedule.to:type_name -> petal.meta.Schedule
-	58,  // 75: petal.meta.PendingSchedule.due:type_name -> petal.meta.Deadline
-	58,  // 76: petal.meta.AutoLock.due:type_name -> petal.meta.Deadline
-	58,  // 77: petal.meta.AutoLock.alarm_until:type_name -> petal.meta.Deadline
-	67,  // 78: petal.meta.Replication.now:type_name -> petal.meta.Replicated
-	58,  // 79: petal.meta.Replication.next_from:type_name -> petal.meta.Deadline
-	68,  // 80: petal.meta.SetBackupStore.store:type_name -> petal.meta.BackupStore
-	71,  // 81: petal.meta.BackupProof.damage:type_name -> petal.meta.BackupDamage
-	70,  // 82: petal.meta.NoteProof.proof:type_name -> petal.meta.BackupProof
+	40,  // 60: petal.meta.Node.further:type_name -> petal.meta.Brick
+	42,  // 61: petal.meta.Link.members:type_name -> petal.meta.LinkMember
+	44,  // 62: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
+	42,  // 63: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
+	42,  // 64: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
+	46,  // 65: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
+	50,  // 66: petal.meta.Event.about:type_name -> petal.meta.About
+	169, // 67: petal.meta.GMap.classes:type_name -> petal.meta.Classes
+	53,  // 68: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
+	54,  // 69: petal.meta.Epoch.references:type_name -> petal.meta.Reference
+	54,  // 70: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
+	59,  // 71: petal.meta.DiskSnapshot.lock:type_name -> petal.meta.Deadline
+	128, // 72: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
+	59,  // 73: petal.meta.DiskSnapshot.expires:type_name -> petal.meta.Deadline
+	57,  // 74: petal.meta.PendingSchedule.to:type_name -> petal.meta.Schedule
+	59,  // 75: petal.meta.PendingSchedule.due:type_name -> petal.meta.Deadline
+	59,  // 76: petal.meta.AutoLock.due:type_name -> petal.meta.Deadline
+	59,  // 77: petal.meta.AutoLock.alarm_until:type_name -> petal.meta.Deadline
+	68,  // 78: petal.meta.Replication.now:type_name -> petal.meta.Replicated
+	59,  // 79: petal.meta.Replication.next_from:type_name -> petal.meta.Deadline
+	69,  // 80: petal.meta.SetBackupStore.store:type_name -> petal.meta.BackupStore
+	72,  // 81: petal.meta.BackupProof.damage:type_name -> petal.meta.BackupDamage
+	71,  // 82: petal.meta.NoteProof.proof:type_name -> petal.meta.BackupProof
 	1,   // 83: petal.meta.BackupPlan.expiry:type_name -> petal.meta.ExpiryRule
-	67,  // 84: petal.meta.BackupPlan.now:type_name -> petal.meta.Replicated
-	75,  // 85: petal.meta.BackupPlan.last:type_name -> petal.meta.BackupResult
-	58,  // 86: petal.meta.BackupPlan.expiry_paused:type_name -> petal.meta.Deadline
-	67,  // 87: petal.meta.NoteBackup.now:type_name -> petal.meta.Replicated
-	75,  // 88: petal.meta.NoteBackup.result:type_name -> petal.meta.BackupResult
-	56,  // 89: petal.meta.Policy.snapshots:type_name -> petal.meta.Schedule
-	78,  // 90: petal.meta.SetPolicy.policy:type_name -> petal.meta.Policy
-	78,  // 91: petal.meta.PendingPolicy.to:type_name -> petal.meta.Policy
-	58,  // 92: petal.meta.PendingPolicy.due:type_name -> petal.meta.Deadline
-	58,  // 93: petal.meta.PolicyMember.paused:type_name -> petal.meta.Deadline
-	58,  // 94: petal.meta.ExpiringBackups.due:type_name -> petal.meta.Deadline
-	93,  // 95: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
-	88,  // 96: petal.meta.Disk.limits:type_name -> petal.meta.Limits
-	194, // 97: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
-	127, // 98: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
-	88,  // 99: petal.meta.Restore.limits:type_name -> petal.meta.Limits
-	90,  // 100: petal.meta.Restore.status:type_name -> petal.meta.RestoreStatus
+	68,  // 84: petal.meta.BackupPlan.now:type_name -> petal.meta.Replicated
+	76,  // 85: petal.meta.BackupPlan.last:type_name -> petal.meta.BackupResult
+	59,  // 86: petal.meta.BackupPlan.expiry_paused:type_name -> petal.meta.Deadline
+	68,  // 87: petal.meta.NoteBackup.now:type_name -> petal.meta.Replicated
+	76,  // 88: petal.meta.NoteBackup.result:type_name -> petal.meta.BackupResult
+	57,  // 89: petal.meta.Policy.snapshots:type_name -> petal.meta.Schedule
+	79,  // 90: petal.meta.SetPolicy.policy:type_name -> petal.meta.Policy
+	79,  // 91: petal.meta.PendingPolicy.to:type_name -> petal.meta.Policy
+	59,  // 92: petal.meta.PendingPolicy.due:type_name -> petal.meta.Deadline
+	59,  // 93: petal.meta.PolicyMember.paused:type_name -> petal.meta.Deadline
+	59,  // 94: petal.meta.ExpiringBackups.due:type_name -> petal.meta.Deadline
+	94,  // 95: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
+	89,  // 96: petal.meta.Disk.limits:type_name -> petal.meta.Limits
+	195, // 97: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
+	128, // 98: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
+	89,  // 99: petal.meta.Restore.limits:type_name -> petal.meta.Limits
+	91,  // 100: petal.meta.Restore.status:type_name -> petal.meta.RestoreStatus
 	2,   // 101: petal.meta.RestoreStatus.phase:type_name -> petal.meta.RestorePhase
-	90,  // 102: petal.meta.NoteRestore.status:type_name -> petal.meta.RestoreStatus
-	94,  // 103: petal.meta.DiskCopy.conversion:type_name -> petal.meta.Conversion
-	95,  // 104: petal.meta.Target.luns:type_name -> petal.meta.Lun
-	96,  // 105: petal.meta.Target.chap:type_name -> petal.meta.Chap
-	100, // 106: petal.meta.Target.users:type_name -> petal.meta.ChapUser
-	220, // 107: petal.meta.ChangeHost.give:type_name -> petal.meta.ChangeHost.Gift
-	96,  // 108: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
-	221, // 109: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	222, // 110: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
-	222, // 111: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
-	100, // 112: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
-	107, // 113: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
-	107, // 114: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
-	112, // 115: petal.meta.Command.init:type_name -> petal.meta.Init
-	113, // 116: petal.meta.Command.start:type_name -> petal.meta.Start
-	178, // 117: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	191, // 118: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	192, // 119: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	199, // 120: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	200, // 121: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	201, // 122: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	202, // 123: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	203, // 124: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	204, // 125: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	205, // 126: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	206, // 127: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
-	115, // 128: petal.meta.Command.join:type_name -> petal.meta.Join
-	118, // 129: petal.meta.Command.leave:type_name -> petal.meta.Leave
-	119, // 130: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
-	137, // 131: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
-	138, // 132: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
-	140, // 133: petal.meta.Command.fence:type_name -> petal.meta.Fence
-	141, // 134: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
-	142, // 135: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
-	144, // 136: petal.meta.Command.filled:type_name -> petal.meta.Filled
-	143, // 137: petal.meta.Command.diverged:type_name -> petal.meta.Diverged
-	156, // 138: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
-	157, // 139: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
-	158, // 140: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
-	160, // 141: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
-	161, // 142: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
-	165, // 143: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
-	166, // 144: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
-	177, // 145: petal.meta.Command.note:type_name -> petal.meta.Note
-	175, // 146: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	176, // 147: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
-	145, // 148: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
-	146, // 149: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
-	153, // 150: petal.meta.Command.drain:type_name -> petal.meta.Drain
-	155, // 151: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
-	154, // 152: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
-	120, // 153: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
-	123, // 154: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
-	124, // 155: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
-	125, // 156: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
-	126, // 157: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
-	121, // 158: petal.meta.Command.brick_sequences:type_name -> petal.meta.BrickSequences
-	47,  // 159: petal.meta.Command.create_access:type_name -> petal.meta.Access
-	162, // 160: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
-	163, // 161: petal.meta.Command.change_access:type_name -> petal.meta.ChangeAccess
-	164, // 162: petal.meta.Command.note_arrival:type_name -> petal.meta.NoteArrival
-	86,  // 163: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	182, // 164: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	183, // 165: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	190, // 166: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	189, // 167: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
-	54,  // 168: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
-	56,  // 169: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	186, // 170: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
-	59,  // 171: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
-	60,  // 172: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
-	61,  // 173: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
-	64,  // 174: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
-	65,  // 175: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
-	66,  // 176: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	187, // 177: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	188, // 178: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
-	69,  // 179: petal.meta.Command.set_backup_store:type_name -> petal.meta.SetBackupStore
-	73,  // 180: petal.meta.Command.remove_backup_store:type_name -> petal.meta.RemoveBackupStore
-	74,  // 181: petal.meta.Command.set_backup_plan:type_name -> petal.meta.BackupPlan
-	76,  // 182: petal.meta.Command.remove_backup_plan:type_name -> petal.meta.RemoveBackupPlan
-	77,  // 183: petal.meta.Command.note_backup:type_name -> petal.meta.NoteBackup
-	72,  // 184: petal.meta.Command.note_proof:type_name -> petal.meta.NoteProof
-	79,  // 185: petal.meta.Command.set_policy:type_name -> petal.meta.SetPolicy
-	80,  // 186: petal.meta.Command.remove_policy:type_name -> petal.meta.RemovePolicy
-	81,  // 187: petal.meta.Command.release_disks:type_name -> petal.meta.ReleaseDisks
-	82,  // 188: petal.meta.Command.backups_deleted:type_name -> petal.meta.BackupsDeleted
-	179, // 189: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
-	147, // 190: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
-	148, // 191: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
-	149, // 192: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
-	150, // 193: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
-	151, // 194: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
-	101, // 195: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
-	102, // 196: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
-	103, // 197: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
-	104, // 198: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
-	105, // 199: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
-	106, // 200: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
-	99,  // 201: petal.meta.Command.change_host:type_name -> petal.meta.ChangeHost
-	14,  // 202: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
-	128, // 203: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
-	134, // 204: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
-	129, // 205: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
-	28,  // 206: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
-	29,  // 207: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
-	172, // 208: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
-	169, // 209: petal.meta.Command.set_brick_class:type_name -> petal.meta.SetBrickClass
-	170, // 210: petal.meta.Command.rename_class:type_name -> petal.meta.RenameClass
-	171, // 211: petal.meta.Command.set_default_class:type_name -> petal.meta.SetDefaultClass
-	132, // 212: petal.meta.Command.salvage:type_name -> petal.meta.Salvage
-	133, // 213: petal.meta.Command.update_kept:type_name -> petal.meta.UpdateKept
-	167, // 214: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
-	173, // 215: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
-	22,  // 216: petal.meta.Command.add_user:type_name -> petal.meta.AddUser
-	23,  // 217: petal.meta.Command.change_user:type_name -> petal.meta.ChangeUser
-	24,  // 218: petal.meta.Command.remove_user:type_name -> petal.meta.RemoveUser
-	25,  // 219: petal.meta.Command.create_login_link:type_name -> petal.meta.CreateLoginLink
-	26,  // 220: petal.meta.Command.use_login_link:type_name -> petal.meta.UseLoginLink
-	27,  // 221: petal.meta.Command.set_open_id:type_name -> petal.meta.SetOpenID
-	16,  // 222: petal.meta.Command.set_destination:type_name -> petal.meta.SetDestination
-	17,  // 223: petal.meta.Command.drop_destination:type_name -> petal.meta.DropDestination
-	89,  // 224: petal.meta.Command.start_restore:type_name -> petal.meta.Restore
-	91,  // 225: petal.meta.Command.note_restore:type_name -> petal.meta.NoteRestore
-	92,  // 226: petal.meta.Command.cancel_restore:type_name -> petal.meta.CancelRestore
-	195, // 227: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
-	196, // 228: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
-	197, // 229: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
-	30,  // 230: petal.meta.Command.recreate_rules:type_name -> petal.meta.RecreateRules
-	198, // 231: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
-	31,  // 232: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
-	116, // 233: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
-	180, // 234: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
-	181, // 235: petal.meta.Command.copy_verified:type_name -> petal.meta.CopyVerified
-	111, // 236: petal.meta.Command.names:type_name -> petal.meta.BoundName
+	91,  // 102: petal.meta.NoteRestore.status:type_name -> petal.meta.RestoreStatus
+	95,  // 103: petal.meta.DiskCopy.conversion:type_name -> petal.meta.Conversion
+	96,  // 104: petal.meta.Target.luns:type_name -> petal.meta.Lun
+	97,  // 105: petal.meta.Target.chap:type_name -> petal.meta.Chap
+	101, // 106: petal.meta.Target.users:type_name -> petal.meta.ChapUser
+	221, // 107: petal.meta.ChangeHost.give:type_name -> petal.meta.ChangeHost.Gift
+	97,  // 108: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
+	222, // 109: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	223, // 110: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
+	223, // 111: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	101, // 112: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
+	108, // 113: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
+	108, // 114: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
+	113, // 115: petal.meta.Command.init:type_name -> petal.meta.Init
+	114, // 116: petal.meta.Command.start:type_name -> petal.meta.Start
+	179, // 117: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	192, // 118: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	193, // 119: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	200, // 120: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	201, // 121: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	202, // 122: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	203, // 123: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	204, // 124: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	205, // 125: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	206, // 126: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	207, // 127: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	116, // 128: petal.meta.Command.join:type_name -> petal.meta.Join
+	119, // 129: petal.meta.Command.leave:type_name -> petal.meta.Leave
+	120, // 130: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
+	138, // 131: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
+	139, // 132: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
+	141, // 133: petal.meta.Command.fence:type_name -> petal.meta.Fence
+	142, // 134: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
+	143, // 135: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
+	145, // 136: petal.meta.Command.filled:type_name -> petal.meta.Filled
+	144, // 137: petal.meta.Command.diverged:type_name -> petal.meta.Diverged
+	157, // 138: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
+	158, // 139: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
+	159, // 140: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
+	161, // 141: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
+	162, // 142: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
+	166, // 143: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
+	167, // 144: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
+	178, // 145: petal.meta.Command.note:type_name -> petal.meta.Note
+	176, // 146: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	177, // 147: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	146, // 148: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
+	147, // 149: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
+	154, // 150: petal.meta.Command.drain:type_name -> petal.meta.Drain
+	156, // 151: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
+	155, // 152: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
+	121, // 153: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
+	124, // 154: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
+	125, // 155: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
+	126, // 156: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
+	127, // 157: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
+	122, // 158: petal.meta.Command.brick_sequences:type_name -> petal.meta.BrickSequences
+	48,  // 159: petal.meta.Command.create_access:type_name -> petal.meta.Access
+	163, // 160: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
+	164, // 161: petal.meta.Command.change_access:type_name -> petal.meta.ChangeAccess
+	165, // 162: petal.meta.Command.note_arrival:type_name -> petal.meta.NoteArrival
+	87,  // 163: petal.meta.Command.hold:type_name -> petal.meta.Hold
+	183, // 164: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	184, // 165: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	191, // 166: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	190, // 167: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
+	55,  // 168: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
+	57,  // 169: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
+	187, // 170: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	60,  // 171: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
+	61,  // 172: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
+	62,  // 173: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
+	65,  // 174: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
+	66,  // 175: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
+	67,  // 176: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
+	188, // 177: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	189, // 178: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	70,  // 179: petal.meta.Command.set_backup_store:type_name -> petal.meta.SetBackupStore
+	74,  // 180: petal.meta.Command.remove_backup_store:type_name -> petal.meta.RemoveBackupStore
+	75,  // 181: petal.meta.Command.set_backup_plan:type_name -> petal.meta.BackupPlan
+	77,  // 182: petal.meta.Command.remove_backup_plan:type_name -> petal.meta.RemoveBackupPlan
+	78,  // 183: petal.meta.Command.note_backup:type_name -> petal.meta.NoteBackup
+	73,  // 184: petal.meta.Command.note_proof:type_name -> petal.meta.NoteProof
+	80,  // 185: petal.meta.Command.set_policy:type_name -> petal.meta.SetPolicy
+	81,  // 186: petal.meta.Command.remove_policy:type_name -> petal.meta.RemovePolicy
+	82,  // 187: petal.meta.Command.release_disks:type_name -> petal.meta.ReleaseDisks
+	83,  // 188: petal.meta.Command.backups_deleted:type_name -> petal.meta.BackupsDeleted
+	180, // 189: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	148, // 190: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
+	149, // 191: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
+	150, // 192: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
+	151, // 193: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
+	152, // 194: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
+	102, // 195: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
+	103, // 196: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
+	104, // 197: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
+	105, // 198: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
+	106, // 199: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
+	107, // 200: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
+	100, // 201: petal.meta.Command.change_host:type_name -> petal.meta.ChangeHost
+	15,  // 202: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
+	129, // 203: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
+	135, // 204: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
+	130, // 205: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
+	29,  // 206: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
+	30,  // 207: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
+	173, // 208: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
+	170, // 209: petal.meta.Command.set_brick_class:type_name -> petal.meta.SetBrickClass
+	171, // 210: petal.meta.Command.rename_class:type_name -> petal.meta.RenameClass
+	172, // 211: petal.meta.Command.set_default_class:type_name -> petal.meta.SetDefaultClass
+	133, // 212: petal.meta.Command.salvage:type_name -> petal.meta.Salvage
+	134, // 213: petal.meta.Command.update_kept:type_name -> petal.meta.UpdateKept
+	168, // 214: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
+	174, // 215: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
+	23,  // 216: petal.meta.Command.add_user:type_name -> petal.meta.AddUser
+	24,  // 217: petal.meta.Command.change_user:type_name -> petal.meta.ChangeUser
+	25,  // 218: petal.meta.Command.remove_user:type_name -> petal.meta.RemoveUser
+	26,  // 219: petal.meta.Command.create_login_link:type_name -> petal.meta.CreateLoginLink
+	27,  // 220: petal.meta.Command.use_login_link:type_name -> petal.meta.UseLoginLink
+	28,  // 221: petal.meta.Command.set_open_id:type_name -> petal.meta.SetOpenID
+	17,  // 222: petal.meta.Command.set_destination:type_name -> petal.meta.SetDestination
+	18,  // 223: petal.meta.Command.drop_destination:type_name -> petal.meta.DropDestination
+	90,  // 224: petal.meta.Command.start_restore:type_name -> petal.meta.Restore
+	92,  // 225: petal.meta.Command.note_restore:type_name -> petal.meta.NoteRestore
+	93,  // 226: petal.meta.Command.cancel_restore:type_name -> petal.meta.CancelRestore
+	196, // 227: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
+	197, // 228: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
+	198, // 229: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
+	31,  // 230: petal.meta.Command.recreate_rules:type_name -> petal.meta.RecreateRules
+	199, // 231: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
+	32,  // 232: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
+	117, // 233: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
+	181, // 234: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
+	182, // 235: petal.meta.Command.copy_verified:type_name -> petal.meta.CopyVerified
+	112, // 236: petal.meta.Command.names:type_name -> petal.meta.BoundName
 	0,   // 237: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
-	114, // 238: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	115, // 238: petal.meta.Start.links:type_name -> petal.meta.SeenLink
 	0,   // 239: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
-	115, // 240: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
-	117, // 241: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
-	114, // 242: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	122, // 243: petal.meta.BrickSequences.bricks:type_name -> petal.meta.BrickSequence
-	41,  // 244: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
-	131, // 245: petal.meta.KeptCopies.copies:type_name -> petal.meta.KeptCopy
-	132, // 246: petal.meta.KeptCopy.salvages:type_name -> petal.meta.Salvage
-	133, // 247: petal.meta.UpdateKept.more:type_name -> petal.meta.UpdateKept
-	135, // 248: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
-	136, // 249: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
-	137, // 250: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	139, // 251: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	140, // 252: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	141, // 253: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	142, // 254: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	143, // 255: petal.meta.Diverged.more:type_name -> petal.meta.Diverged
-	144, // 256: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	145, // 257: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	146, // 258: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	41,  // 259: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	147, // 260: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	45,  // 261: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	152, // 262: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	116, // 240: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
+	118, // 241: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
+	115, // 242: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	123, // 243: petal.meta.BrickSequences.bricks:type_name -> petal.meta.BrickSequence
+	42,  // 244: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
+	132, // 245: petal.meta.KeptCopies.copies:type_name -> petal.meta.KeptCopy
+	133, // 246: petal.meta.KeptCopy.salvages:type_name -> petal.meta.Salvage
+	134, // 247: petal.meta.UpdateKept.more:type_name -> petal.meta.UpdateKept
+	136, // 248: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
+	137, // 249: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
+	138, // 250: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	140, // 251: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	141, // 252: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	142, // 253: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	143, // 254: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	144, // 255: petal.meta.Diverged.more:type_name -> petal.meta.Diverged
+	145, // 256: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	146, // 257: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	147, // 258: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	42,  // 259: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	148, // 260: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	46,  // 261: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	153, // 262: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
 	3,   // 263: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	159, // 264: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	35,  // 265: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
-	174, // 266: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
-	114, // 267: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	49,  // 268: petal.meta.Note.about:type_name -> petal.meta.About
+	160, // 264: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	36,  // 265: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
+	175, // 266: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
+	115, // 267: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	50,  // 268: petal.meta.Note.about:type_name -> petal.meta.About
 	5,   // 269: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	29,  // 270: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
-	168, // 271: petal.meta.CreateDisk.classes:type_name -> petal.meta.Classes
-	184, // 272: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	185, // 273: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	30,  // 270: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
+	169, // 271: petal.meta.CreateDisk.classes:type_name -> petal.meta.Classes
+	185, // 272: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	186, // 273: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
 	4,   // 274: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	67,  // 275: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	88,  // 276: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	58,  // 277: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
-	58,  // 278: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
-	6,   // 279: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
-	5,   // 280: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	29,  // 281: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
-	96,  // 282: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	209, // 283: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	212, // 284: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	213, // 285: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	214, // 286: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	215, // 287: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	216, // 288: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	217, // 289: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	218, // 290: petal.meta.Message.release:type_name -> petal.meta.Release
-	219, // 291: petal.meta.Message.death:type_name -> petal.meta.Death
-	208, // 292: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	210, // 293: petal.meta.Renew.observed:type_name -> petal.meta.Observed
-	211, // 294: petal.meta.Observed.findings:type_name -> petal.meta.Finding
-	96,  // 295: petal.meta.ChangeHost.Gift.chap:type_name -> petal.meta.Chap
-	5,   // 296: petal.meta.ChangeHost.Gift.lun_rule:type_name -> petal.meta.LunRule
-	297, // [297:297] is the sub-list for method output_type
-	297, // [297:297] is the sub-list for method input_type
-	297, // [297:297] is the sub-list for extension type_name
-	297, // [297:297] is the sub-list for extension extendee
-	0,   // [0:297] is the sub-list for field type_name
+	6,   // 275: petal.meta.CutDisk.trash:type_name -> petal.meta.TrashRule
+	68,  // 276: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	89,  // 277: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	6,   // 278: petal.meta.DeleteDisk.trash:type_name -> petal.meta.TrashRule
+	59,  // 279: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
+	59,  // 280: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
+	7,   // 281: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
+	5,   // 282: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	30,  // 283: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
+	97,  // 284: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	210, // 285: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	213, // 286: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	214, // 287: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	215, // 288: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	216, // 289: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	217, // 290: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	218, // 291: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	219, // 292: petal.meta.Message.release:type_name -> petal.meta.Release
+	220, // 293: petal.meta.Message.death:type_name -> petal.meta.Death
+	209, // 294: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	211, // 295: petal.meta.Renew.observed:type_name -> petal.meta.Observed
+	212, // 296: petal.meta.Observed.findings:type_name -> petal.meta.Finding
+	97,  // 297: petal.meta.ChangeHost.Gift.chap:type_name -> petal.meta.Chap
+	5,   // 298: petal.meta.ChangeHost.Gift.lun_rule:type_name -> petal.meta.LunRule
+	299, // [299:299] is the sub-list for method output_type
+	299, // [299:299] is the sub-list for method input_type
+	299, // [299:299] is the sub-list for extension type_name
+	299, // [299:299] is the sub-list for extension extendee
+	0,   // [0:299] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -22458,7 +22534,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
-			NumEnums:      7,
+			NumEnums:      8,
 			NumMessages:   216,
 			NumExtensions: 0,
 			NumServices:   0,

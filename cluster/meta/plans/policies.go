@@ -48,8 +48,6 @@ const (
 
 	// policySchedulePrefix begins the names of the policies' schedules. No other schedule can have a slash in its name.
 	policySchedulePrefix = "policy/"
-	// viewLabel marks the read-only clones through which the Proxmox plugin reads snapshots.
-	viewLabel = "pve-view"
 )
 
 var (
@@ -92,7 +90,7 @@ func hasLabel(d *disks.Disk, label string) bool {
 
 // isTemporary reports whether a disk is incomplete, or only shows a snapshot of another one.
 func isTemporary(d *disks.Disk) bool {
-	return d.Copy != nil || hasTemporaryName(d) || d.ReadOnly && hasLabel(d, viewLabel)
+	return d.Copy != nil || hasTemporaryName(d) || d.ReadOnly && hasLabel(d, disks.ViewLabel)
 }
 
 func hasTemporaryName(d *disks.Disk) bool { return disks.IsPart(d.Name) || disks.IsRestoring(d.Name) }
