@@ -29,6 +29,9 @@ func (n edit) deleteDisk(c *metapb.DeleteDisk) error {
 	}
 	n.exports().Unexport(d, c.InUse)
 	if n.goesIntoTrash(d, c.Trash, protected) {
+		if c.Trash == metapb.TrashRule_TRASH_KEEP {
+			n.plans().RememberPlans(d.ID)
+		}
 		n.plans().Unplan(d.ID)
 		if err := n.makeRoomInTrash(d.Name, c.Trash); err != nil {
 			return err
@@ -92,6 +95,7 @@ func (u uses) InChangedTargets() (ids []ID) {
 func (n edit) forgetDisk(d *disks.Disk) {
 	n.plans().RemoveAutoLock(d, "the disk was deleted")
 	n.plans().Unplan(d.ID)
+	n.plans().ForgetPlans(d.ID)
 	n.exports().DropGuard(d.ID)
 	n.disks().Forget(d)
 }

@@ -22,7 +22,11 @@ func (n edit) restoreTrash(c *metapb.RestoreTrash) error {
 		return change.Refuse(change.ErrNotFound, disks.EntryThing(d.Name), "it has been removed, and its space is being freed", "")
 	}
 	if c.Snapshot == "" {
-		return n.disks().RestoreAsDisk(new(*d), c.Name)
+		if err := n.disks().RestoreAsDisk(new(*d), c.Name); err != nil {
+			return err
+		}
+		n.plans().RejoinPlans(d.ID)
+		return nil
 	}
 	to, err := n.disks().RestoreAsSnapshot(d, c.Snapshot)
 	if err != nil {

@@ -131,7 +131,7 @@ const (
 	BoundLUNs        Feature = 6 // a command that unmaps a LUN can state which disk it means
 	UsableDisks      Feature = 6 // a new disk gets no link that is out of service
 	DefaultTrash     Feature = 6 // the nodes turn the trash on, unless it has ever been set
-	TrashRules       Feature = 6 // a command can bypass the trash, or be refused instead of displacing an entry
+	TrashRules       Feature = 6 // a command can bypass the trash, or keep its promise; a disk returns from it to its plans
 )
 
 // In reports whether a release has the feature.

@@ -340,7 +340,7 @@ type TrashRule int32
 
 const (
 	TrashRule_TRASH_DISPLACE TrashRule = 0 // it goes into the trash, and displaces an old entry if that is full
-	TrashRule_TRASH_KEEP     TrashRule = 1 // it goes into the trash, and the command is refused if that is full
+	TrashRule_TRASH_KEEP     TrashRule = 1 // it goes into the trash, and the command is refused if that is full; a disk later returns to its plans
 	TrashRule_TRASH_BYPASS   TrashRule = 2 // it is deleted permanently
 )
 
@@ -431,7 +431,7 @@ func (x EmptyTrash_Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EmptyTrash_Reason.Descriptor instead.
 func (EmptyTrash_Reason) EnumDescriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{191, 0}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{192, 0}
 }
 
 // Record is one record of the log. Its parts become durable together.
@@ -882,6 +882,7 @@ type State struct {
 	InitiatorGroups     []*InitiatorGroup      `protobuf:"bytes,115,rep,name=initiator_groups,json=initiatorGroups,proto3" json:"initiator_groups,omitempty"`                // by name
 	Snapshots           []*DiskSnapshot        `protobuf:"bytes,120,rep,name=snapshots,proto3" json:"snapshots,omitempty"`                                                   // by disk and name
 	Holds               []*Hold                `protobuf:"bytes,121,rep,name=holds,proto3" json:"holds,omitempty"`                                                           // oldest first
+	FormerPlans         []*FormerPlan          `protobuf:"bytes,122,rep,name=former_plans,json=formerPlans,proto3" json:"former_plans,omitempty"`                            // oldest first
 	Schedules           []*Schedule            `protobuf:"bytes,130,rep,name=schedules,proto3" json:"schedules,omitempty"`                                                   // by name
 	Clock               *Clock                 `protobuf:"bytes,420,opt,name=clock,proto3" json:"clock,omitempty"`
 	LockLimitS          *uint64                `protobuf:"varint,421,opt,name=lock_limit_s,json=lockLimitS,proto3,oneof" json:"lock_limit_s,omitempty"`          // absent: the default
@@ -1185,6 +1186,13 @@ func (x *State) GetSnapshots() []*DiskSnapshot {
 func (x *State) GetHolds() []*Hold {
 	if x != nil {
 		return x.Holds
+	}
+	return nil
+}
+
+func (x *State) GetFormerPlans() []*FormerPlan {
+	if x != nil {
+		return x.FormerPlans
 	}
 	return nil
 }
@@ -5776,6 +5784,7 @@ type Replication struct {
 	NextFrom       *Deadline              `protobuf:"bytes,661,opt,name=next_from,json=nextFrom,proto3" json:"next_from,omitempty"`          // the end of that delay; ignored in a command
 	Uncounted      bool                   `protobuf:"varint,662,opt,name=uncounted,proto3" json:"uncounted,omitempty"`                       // the snapshots of the replicas must be counted before the next transfer. Since petal 0.4.
 	Limit          uint64                 `protobuf:"varint,820,opt,name=limit,proto3" json:"limit,omitempty"`                               // bytes per second; 0 means no limit. Since petal 0.4.
+	Bases          [][]byte               `protobuf:"bytes,9,rep,name=bases,proto3" json:"bases,omitempty"`                                  // earlier cuts that disks from the trash need; ignored in a command
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -5908,6 +5917,82 @@ func (x *Replication) GetLimit() uint64 {
 	return 0
 }
 
+func (x *Replication) GetBases() [][]byte {
+	if x != nil {
+		return x.Bases
+	}
+	return nil
+}
+
+// FormerPlan is a schedule, a backup plan or a replication to which disks in the trash return. Exactly one of the three is set.
+type FormerPlan struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Absent        [][]byte               `protobuf:"bytes,1,rep,name=absent,proto3" json:"absent,omitempty"` // the disks in the trash
+	Schedule      *Schedule              `protobuf:"bytes,2,opt,name=schedule,proto3" json:"schedule,omitempty"`
+	BackupPlan    *BackupPlan            `protobuf:"bytes,3,opt,name=backup_plan,json=backupPlan,proto3" json:"backup_plan,omitempty"`
+	Replication   *Replication           `protobuf:"bytes,4,opt,name=replication,proto3" json:"replication,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FormerPlan) Reset() {
+	*x = FormerPlan{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FormerPlan) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FormerPlan) ProtoMessage() {}
+
+func (x *FormerPlan) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FormerPlan.ProtoReflect.Descriptor instead.
+func (*FormerPlan) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{60}
+}
+
+func (x *FormerPlan) GetAbsent() [][]byte {
+	if x != nil {
+		return x.Absent
+	}
+	return nil
+}
+
+func (x *FormerPlan) GetSchedule() *Schedule {
+	if x != nil {
+		return x.Schedule
+	}
+	return nil
+}
+
+func (x *FormerPlan) GetBackupPlan() *BackupPlan {
+	if x != nil {
+		return x.BackupPlan
+	}
+	return nil
+}
+
+func (x *FormerPlan) GetReplication() *Replication {
+	if x != nil {
+		return x.Replication
+	}
+	return nil
+}
+
 // Replicated is the progress of a replication or a backup plan.
 type Replicated struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5924,7 +6009,7 @@ type Replicated struct {
 
 func (x *Replicated) Reset() {
 	*x = Replicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5936,7 +6021,7 @@ func (x *Replicated) String() string {
 func (*Replicated) ProtoMessage() {}
 
 func (x *Replicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5949,7 +6034,7 @@ func (x *Replicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replicated.ProtoReflect.Descriptor instead.
 func (*Replicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{60}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Replicated) GetSent() []byte {
@@ -6026,7 +6111,7 @@ type BackupStore struct {
 
 func (x *BackupStore) Reset() {
 	*x = BackupStore{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6038,7 +6123,7 @@ func (x *BackupStore) String() string {
 func (*BackupStore) ProtoMessage() {}
 
 func (x *BackupStore) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6051,7 +6136,7 @@ func (x *BackupStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupStore.ProtoReflect.Descriptor instead.
 func (*BackupStore) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{61}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *BackupStore) GetName() string {
@@ -6171,7 +6256,7 @@ type SetBackupStore struct {
 
 func (x *SetBackupStore) Reset() {
 	*x = SetBackupStore{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6183,7 +6268,7 @@ func (x *SetBackupStore) String() string {
 func (*SetBackupStore) ProtoMessage() {}
 
 func (x *SetBackupStore) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6196,7 +6281,7 @@ func (x *SetBackupStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBackupStore.ProtoReflect.Descriptor instead.
 func (*SetBackupStore) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{62}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *SetBackupStore) GetStore() *BackupStore {
@@ -6250,7 +6335,7 @@ type BackupProof struct {
 
 func (x *BackupProof) Reset() {
 	*x = BackupProof{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6262,7 +6347,7 @@ func (x *BackupProof) String() string {
 func (*BackupProof) ProtoMessage() {}
 
 func (x *BackupProof) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6275,7 +6360,7 @@ func (x *BackupProof) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupProof.ProtoReflect.Descriptor instead.
 func (*BackupProof) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{63}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *BackupProof) GetStore() string {
@@ -6440,7 +6525,7 @@ type BackupDamage struct {
 
 func (x *BackupDamage) Reset() {
 	*x = BackupDamage{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6452,7 +6537,7 @@ func (x *BackupDamage) String() string {
 func (*BackupDamage) ProtoMessage() {}
 
 func (x *BackupDamage) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6465,7 +6550,7 @@ func (x *BackupDamage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupDamage.ProtoReflect.Descriptor instead.
 func (*BackupDamage) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{64}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *BackupDamage) GetId() string {
@@ -6521,7 +6606,7 @@ type NoteProof struct {
 
 func (x *NoteProof) Reset() {
 	*x = NoteProof{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6533,7 +6618,7 @@ func (x *NoteProof) String() string {
 func (*NoteProof) ProtoMessage() {}
 
 func (x *NoteProof) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6546,7 +6631,7 @@ func (x *NoteProof) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteProof.ProtoReflect.Descriptor instead.
 func (*NoteProof) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *NoteProof) GetProof() *BackupProof {
@@ -6572,7 +6657,7 @@ type RemoveBackupStore struct {
 
 func (x *RemoveBackupStore) Reset() {
 	*x = RemoveBackupStore{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6584,7 +6669,7 @@ func (x *RemoveBackupStore) String() string {
 func (*RemoveBackupStore) ProtoMessage() {}
 
 func (x *RemoveBackupStore) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6597,7 +6682,7 @@ func (x *RemoveBackupStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBackupStore.ProtoReflect.Descriptor instead.
 func (*RemoveBackupStore) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{66}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *RemoveBackupStore) GetName() string {
@@ -6632,7 +6717,7 @@ type BackupPlan struct {
 
 func (x *BackupPlan) Reset() {
 	*x = BackupPlan{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6644,7 +6729,7 @@ func (x *BackupPlan) String() string {
 func (*BackupPlan) ProtoMessage() {}
 
 func (x *BackupPlan) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6657,7 +6742,7 @@ func (x *BackupPlan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupPlan.ProtoReflect.Descriptor instead.
 func (*BackupPlan) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{67}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *BackupPlan) GetId() []byte {
@@ -6776,7 +6861,7 @@ type BackupResult struct {
 
 func (x *BackupResult) Reset() {
 	*x = BackupResult{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6788,7 +6873,7 @@ func (x *BackupResult) String() string {
 func (*BackupResult) ProtoMessage() {}
 
 func (x *BackupResult) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6801,7 +6886,7 @@ func (x *BackupResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupResult.ProtoReflect.Descriptor instead.
 func (*BackupResult) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *BackupResult) GetBytes() uint64 {
@@ -6834,7 +6919,7 @@ type RemoveBackupPlan struct {
 
 func (x *RemoveBackupPlan) Reset() {
 	*x = RemoveBackupPlan{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6846,7 +6931,7 @@ func (x *RemoveBackupPlan) String() string {
 func (*RemoveBackupPlan) ProtoMessage() {}
 
 func (x *RemoveBackupPlan) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6859,7 +6944,7 @@ func (x *RemoveBackupPlan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBackupPlan.ProtoReflect.Descriptor instead.
 func (*RemoveBackupPlan) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *RemoveBackupPlan) GetId() []byte {
@@ -6882,7 +6967,7 @@ type NoteBackup struct {
 
 func (x *NoteBackup) Reset() {
 	*x = NoteBackup{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6894,7 +6979,7 @@ func (x *NoteBackup) String() string {
 func (*NoteBackup) ProtoMessage() {}
 
 func (x *NoteBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6907,7 +6992,7 @@ func (x *NoteBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteBackup.ProtoReflect.Descriptor instead.
 func (*NoteBackup) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *NoteBackup) GetId() []byte {
@@ -6956,7 +7041,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6968,7 +7053,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6981,7 +7066,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Policy) GetName() string {
@@ -7058,7 +7143,7 @@ type SetPolicy struct {
 
 func (x *SetPolicy) Reset() {
 	*x = SetPolicy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7070,7 +7155,7 @@ func (x *SetPolicy) String() string {
 func (*SetPolicy) ProtoMessage() {}
 
 func (x *SetPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7083,7 +7168,7 @@ func (x *SetPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPolicy.ProtoReflect.Descriptor instead.
 func (*SetPolicy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *SetPolicy) GetPolicy() *Policy {
@@ -7116,7 +7201,7 @@ type RemovePolicy struct {
 
 func (x *RemovePolicy) Reset() {
 	*x = RemovePolicy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7128,7 +7213,7 @@ func (x *RemovePolicy) String() string {
 func (*RemovePolicy) ProtoMessage() {}
 
 func (x *RemovePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7141,7 +7226,7 @@ func (x *RemovePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovePolicy.ProtoReflect.Descriptor instead.
 func (*RemovePolicy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RemovePolicy) GetName() string {
@@ -7161,7 +7246,7 @@ type ReleaseDisks struct {
 
 func (x *ReleaseDisks) Reset() {
 	*x = ReleaseDisks{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7173,7 +7258,7 @@ func (x *ReleaseDisks) String() string {
 func (*ReleaseDisks) ProtoMessage() {}
 
 func (x *ReleaseDisks) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7186,7 +7271,7 @@ func (x *ReleaseDisks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseDisks.ProtoReflect.Descriptor instead.
 func (*ReleaseDisks) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ReleaseDisks) GetPolicy() string {
@@ -7214,7 +7299,7 @@ type BackupsDeleted struct {
 
 func (x *BackupsDeleted) Reset() {
 	*x = BackupsDeleted{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7226,7 +7311,7 @@ func (x *BackupsDeleted) String() string {
 func (*BackupsDeleted) ProtoMessage() {}
 
 func (x *BackupsDeleted) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7239,7 +7324,7 @@ func (x *BackupsDeleted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupsDeleted.ProtoReflect.Descriptor instead.
 func (*BackupsDeleted) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *BackupsDeleted) GetDisk() []byte {
@@ -7268,7 +7353,7 @@ type PendingPolicy struct {
 
 func (x *PendingPolicy) Reset() {
 	*x = PendingPolicy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7280,7 +7365,7 @@ func (x *PendingPolicy) String() string {
 func (*PendingPolicy) ProtoMessage() {}
 
 func (x *PendingPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7293,7 +7378,7 @@ func (x *PendingPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingPolicy.ProtoReflect.Descriptor instead.
 func (*PendingPolicy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *PendingPolicy) GetName() string {
@@ -7341,7 +7426,7 @@ type PolicyMember struct {
 
 func (x *PolicyMember) Reset() {
 	*x = PolicyMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7353,7 +7438,7 @@ func (x *PolicyMember) String() string {
 func (*PolicyMember) ProtoMessage() {}
 
 func (x *PolicyMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7366,7 +7451,7 @@ func (x *PolicyMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyMember.ProtoReflect.Descriptor instead.
 func (*PolicyMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *PolicyMember) GetDisk() []byte {
@@ -7448,7 +7533,7 @@ type ExpiringBackups struct {
 
 func (x *ExpiringBackups) Reset() {
 	*x = ExpiringBackups{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7460,7 +7545,7 @@ func (x *ExpiringBackups) String() string {
 func (*ExpiringBackups) ProtoMessage() {}
 
 func (x *ExpiringBackups) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7473,7 +7558,7 @@ func (x *ExpiringBackups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpiringBackups.ProtoReflect.Descriptor instead.
 func (*ExpiringBackups) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ExpiringBackups) GetDisk() []byte {
@@ -7537,7 +7622,7 @@ type Hold struct {
 
 func (x *Hold) Reset() {
 	*x = Hold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7549,7 +7634,7 @@ func (x *Hold) String() string {
 func (*Hold) ProtoMessage() {}
 
 func (x *Hold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7562,7 +7647,7 @@ func (x *Hold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hold.ProtoReflect.Descriptor instead.
 func (*Hold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Hold) GetCut() []byte {
@@ -7621,7 +7706,7 @@ type Disk struct {
 
 func (x *Disk) Reset() {
 	*x = Disk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7633,7 +7718,7 @@ func (x *Disk) String() string {
 func (*Disk) ProtoMessage() {}
 
 func (x *Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7646,7 +7731,7 @@ func (x *Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Disk.ProtoReflect.Descriptor instead.
 func (*Disk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Disk) GetId() []byte {
@@ -7850,7 +7935,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7862,7 +7947,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7875,7 +7960,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Limits) GetIops() uint64 {
@@ -7932,7 +8017,7 @@ type Restore struct {
 
 func (x *Restore) Reset() {
 	*x = Restore{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7944,7 +8029,7 @@ func (x *Restore) String() string {
 func (*Restore) ProtoMessage() {}
 
 func (x *Restore) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7957,7 +8042,7 @@ func (x *Restore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restore.ProtoReflect.Descriptor instead.
 func (*Restore) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Restore) GetName() string {
@@ -8143,7 +8228,7 @@ type RestoreStatus struct {
 
 func (x *RestoreStatus) Reset() {
 	*x = RestoreStatus{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8155,7 +8240,7 @@ func (x *RestoreStatus) String() string {
 func (*RestoreStatus) ProtoMessage() {}
 
 func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8168,7 +8253,7 @@ func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreStatus.ProtoReflect.Descriptor instead.
 func (*RestoreStatus) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *RestoreStatus) GetPhase() RestorePhase {
@@ -8233,7 +8318,7 @@ type NoteRestore struct {
 
 func (x *NoteRestore) Reset() {
 	*x = NoteRestore{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8245,7 +8330,7 @@ func (x *NoteRestore) String() string {
 func (*NoteRestore) ProtoMessage() {}
 
 func (x *NoteRestore) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8258,7 +8343,7 @@ func (x *NoteRestore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteRestore.ProtoReflect.Descriptor instead.
 func (*NoteRestore) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *NoteRestore) GetName() string {
@@ -8299,7 +8384,7 @@ type CancelRestore struct {
 
 func (x *CancelRestore) Reset() {
 	*x = CancelRestore{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8311,7 +8396,7 @@ func (x *CancelRestore) String() string {
 func (*CancelRestore) ProtoMessage() {}
 
 func (x *CancelRestore) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8324,7 +8409,7 @@ func (x *CancelRestore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelRestore.ProtoReflect.Descriptor instead.
 func (*CancelRestore) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *CancelRestore) GetName() string {
@@ -8353,7 +8438,7 @@ type DiskCopy struct {
 
 func (x *DiskCopy) Reset() {
 	*x = DiskCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8365,7 +8450,7 @@ func (x *DiskCopy) String() string {
 func (*DiskCopy) ProtoMessage() {}
 
 func (x *DiskCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8378,7 +8463,7 @@ func (x *DiskCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskCopy.ProtoReflect.Descriptor instead.
 func (*DiskCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *DiskCopy) GetOf() []byte {
@@ -8462,7 +8547,7 @@ type Conversion struct {
 
 func (x *Conversion) Reset() {
 	*x = Conversion{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8474,7 +8559,7 @@ func (x *Conversion) String() string {
 func (*Conversion) ProtoMessage() {}
 
 func (x *Conversion) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8487,7 +8572,7 @@ func (x *Conversion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Conversion.ProtoReflect.Descriptor instead.
 func (*Conversion) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Conversion) GetBase() string {
@@ -8515,7 +8600,7 @@ type Lun struct {
 
 func (x *Lun) Reset() {
 	*x = Lun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8527,7 +8612,7 @@ func (x *Lun) String() string {
 func (*Lun) ProtoMessage() {}
 
 func (x *Lun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8540,7 +8625,7 @@ func (x *Lun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lun.ProtoReflect.Descriptor instead.
 func (*Lun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Lun) GetNumber() uint32 {
@@ -8578,7 +8663,7 @@ type Chap struct {
 
 func (x *Chap) Reset() {
 	*x = Chap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8590,7 +8675,7 @@ func (x *Chap) String() string {
 func (*Chap) ProtoMessage() {}
 
 func (x *Chap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8603,7 +8688,7 @@ func (x *Chap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chap.ProtoReflect.Descriptor instead.
 func (*Chap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Chap) GetUser() string {
@@ -8651,7 +8736,7 @@ type Target struct {
 
 func (x *Target) Reset() {
 	*x = Target{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8663,7 +8748,7 @@ func (x *Target) String() string {
 func (*Target) ProtoMessage() {}
 
 func (x *Target) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8676,7 +8761,7 @@ func (x *Target) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Target.ProtoReflect.Descriptor instead.
 func (*Target) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Target) GetName() string {
@@ -8753,7 +8838,7 @@ type InitiatorGroup struct {
 
 func (x *InitiatorGroup) Reset() {
 	*x = InitiatorGroup{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8765,7 +8850,7 @@ func (x *InitiatorGroup) String() string {
 func (*InitiatorGroup) ProtoMessage() {}
 
 func (x *InitiatorGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8778,7 +8863,7 @@ func (x *InitiatorGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitiatorGroup.ProtoReflect.Descriptor instead.
 func (*InitiatorGroup) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *InitiatorGroup) GetName() string {
@@ -8821,7 +8906,7 @@ type ChangeHost struct {
 
 func (x *ChangeHost) Reset() {
 	*x = ChangeHost{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8833,7 +8918,7 @@ func (x *ChangeHost) String() string {
 func (*ChangeHost) ProtoMessage() {}
 
 func (x *ChangeHost) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8846,7 +8931,7 @@ func (x *ChangeHost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeHost.ProtoReflect.Descriptor instead.
 func (*ChangeHost) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ChangeHost) GetName() string {
@@ -8930,7 +9015,7 @@ type ChapUser struct {
 
 func (x *ChapUser) Reset() {
 	*x = ChapUser{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8942,7 +9027,7 @@ func (x *ChapUser) String() string {
 func (*ChapUser) ProtoMessage() {}
 
 func (x *ChapUser) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8955,7 +9040,7 @@ func (x *ChapUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChapUser.ProtoReflect.Descriptor instead.
 func (*ChapUser) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ChapUser) GetWho() string {
@@ -8985,7 +9070,7 @@ type ChangeGroup struct {
 
 func (x *ChangeGroup) Reset() {
 	*x = ChangeGroup{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8997,7 +9082,7 @@ func (x *ChangeGroup) String() string {
 func (*ChangeGroup) ProtoMessage() {}
 
 func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9010,7 +9095,7 @@ func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeGroup.ProtoReflect.Descriptor instead.
 func (*ChangeGroup) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ChangeGroup) GetName() string {
@@ -9054,7 +9139,7 @@ type LimitTarget struct {
 
 func (x *LimitTarget) Reset() {
 	*x = LimitTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9066,7 +9151,7 @@ func (x *LimitTarget) String() string {
 func (*LimitTarget) ProtoMessage() {}
 
 func (x *LimitTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9079,7 +9164,7 @@ func (x *LimitTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget.ProtoReflect.Descriptor instead.
 func (*LimitTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *LimitTarget) GetTarget() string {
@@ -9123,7 +9208,7 @@ type MaskLun struct {
 
 func (x *MaskLun) Reset() {
 	*x = MaskLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9135,7 +9220,7 @@ func (x *MaskLun) String() string {
 func (*MaskLun) ProtoMessage() {}
 
 func (x *MaskLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9148,7 +9233,7 @@ func (x *MaskLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MaskLun.ProtoReflect.Descriptor instead.
 func (*MaskLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *MaskLun) GetTarget() string {
@@ -9197,7 +9282,7 @@ type SetChapUser struct {
 
 func (x *SetChapUser) Reset() {
 	*x = SetChapUser{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9209,7 +9294,7 @@ func (x *SetChapUser) String() string {
 func (*SetChapUser) ProtoMessage() {}
 
 func (x *SetChapUser) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9222,7 +9307,7 @@ func (x *SetChapUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChapUser.ProtoReflect.Descriptor instead.
 func (*SetChapUser) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *SetChapUser) GetTarget() string {
@@ -9259,7 +9344,7 @@ type RenameTarget struct {
 
 func (x *RenameTarget) Reset() {
 	*x = RenameTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9271,7 +9356,7 @@ func (x *RenameTarget) String() string {
 func (*RenameTarget) ProtoMessage() {}
 
 func (x *RenameTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9284,7 +9369,7 @@ func (x *RenameTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameTarget.ProtoReflect.Descriptor instead.
 func (*RenameTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *RenameTarget) GetName() string {
@@ -9332,7 +9417,7 @@ type Reencrypt struct {
 
 func (x *Reencrypt) Reset() {
 	*x = Reencrypt{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9344,7 +9429,7 @@ func (x *Reencrypt) String() string {
 func (*Reencrypt) ProtoMessage() {}
 
 func (x *Reencrypt) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9357,7 +9442,7 @@ func (x *Reencrypt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reencrypt.ProtoReflect.Descriptor instead.
 func (*Reencrypt) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Reencrypt) GetSecrets() []*Reencrypted {
@@ -9380,7 +9465,7 @@ type Reencrypted struct {
 
 func (x *Reencrypted) Reset() {
 	*x = Reencrypted{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9392,7 +9477,7 @@ func (x *Reencrypted) String() string {
 func (*Reencrypted) ProtoMessage() {}
 
 func (x *Reencrypted) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9405,7 +9490,7 @@ func (x *Reencrypted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reencrypted.ProtoReflect.Descriptor instead.
 func (*Reencrypted) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Reencrypted) GetTarget() string {
@@ -9454,7 +9539,7 @@ type Reservation struct {
 
 func (x *Reservation) Reset() {
 	*x = Reservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9466,7 +9551,7 @@ func (x *Reservation) String() string {
 func (*Reservation) ProtoMessage() {}
 
 func (x *Reservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9479,7 +9564,7 @@ func (x *Reservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reservation.ProtoReflect.Descriptor instead.
 func (*Reservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Reservation) GetDisk() []byte {
@@ -9515,7 +9600,7 @@ type Retired struct {
 
 func (x *Retired) Reset() {
 	*x = Retired{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9527,7 +9612,7 @@ func (x *Retired) String() string {
 func (*Retired) ProtoMessage() {}
 
 func (x *Retired) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9540,7 +9625,7 @@ func (x *Retired) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retired.ProtoReflect.Descriptor instead.
 func (*Retired) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *Retired) GetTarget() string {
@@ -9702,7 +9787,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9714,7 +9799,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9727,7 +9812,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *Command) GetKind() isCommand_Kind {
@@ -11597,7 +11682,7 @@ type BoundName struct {
 
 func (x *BoundName) Reset() {
 	*x = BoundName{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11609,7 +11694,7 @@ func (x *BoundName) String() string {
 func (*BoundName) ProtoMessage() {}
 
 func (x *BoundName) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11622,7 +11707,7 @@ func (x *BoundName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BoundName.ProtoReflect.Descriptor instead.
 func (*BoundName) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *BoundName) GetName() string {
@@ -11670,7 +11755,7 @@ type Init struct {
 
 func (x *Init) Reset() {
 	*x = Init{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11682,7 +11767,7 @@ func (x *Init) String() string {
 func (*Init) ProtoMessage() {}
 
 func (x *Init) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11695,7 +11780,7 @@ func (x *Init) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Init.ProtoReflect.Descriptor instead.
 func (*Init) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Init) GetClusterId() []byte {
@@ -11784,7 +11869,7 @@ type Start struct {
 
 func (x *Start) Reset() {
 	*x = Start{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11796,7 +11881,7 @@ func (x *Start) String() string {
 func (*Start) ProtoMessage() {}
 
 func (x *Start) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11809,7 +11894,7 @@ func (x *Start) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Start.ProtoReflect.Descriptor instead.
 func (*Start) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Start) GetNode() uint32 {
@@ -11921,7 +12006,7 @@ type SeenLink struct {
 
 func (x *SeenLink) Reset() {
 	*x = SeenLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11933,7 +12018,7 @@ func (x *SeenLink) String() string {
 func (*SeenLink) ProtoMessage() {}
 
 func (x *SeenLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11946,7 +12031,7 @@ func (x *SeenLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeenLink.ProtoReflect.Descriptor instead.
 func (*SeenLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *SeenLink) GetGmap() uint32 {
@@ -11988,7 +12073,7 @@ type Join struct {
 
 func (x *Join) Reset() {
 	*x = Join{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12000,7 +12085,7 @@ func (x *Join) String() string {
 func (*Join) ProtoMessage() {}
 
 func (x *Join) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12013,7 +12098,7 @@ func (x *Join) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Join.ProtoReflect.Descriptor instead.
 func (*Join) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *Join) GetTokenHash() []byte {
@@ -12096,7 +12181,7 @@ type ReplaceNode struct {
 
 func (x *ReplaceNode) Reset() {
 	*x = ReplaceNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12108,7 +12193,7 @@ func (x *ReplaceNode) String() string {
 func (*ReplaceNode) ProtoMessage() {}
 
 func (x *ReplaceNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12121,7 +12206,7 @@ func (x *ReplaceNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceNode.ProtoReflect.Descriptor instead.
 func (*ReplaceNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *ReplaceNode) GetName() string {
@@ -12194,7 +12279,7 @@ type FoundBrick struct {
 
 func (x *FoundBrick) Reset() {
 	*x = FoundBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12206,7 +12291,7 @@ func (x *FoundBrick) String() string {
 func (*FoundBrick) ProtoMessage() {}
 
 func (x *FoundBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12219,7 +12304,7 @@ func (x *FoundBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundBrick.ProtoReflect.Descriptor instead.
 func (*FoundBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *FoundBrick) GetId() []byte {
@@ -12267,7 +12352,7 @@ type Leave struct {
 
 func (x *Leave) Reset() {
 	*x = Leave{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12279,7 +12364,7 @@ func (x *Leave) String() string {
 func (*Leave) ProtoMessage() {}
 
 func (x *Leave) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12292,7 +12377,7 @@ func (x *Leave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leave.ProtoReflect.Descriptor instead.
 func (*Leave) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *Leave) GetName() string {
@@ -12316,7 +12401,7 @@ type Confirm struct {
 
 func (x *Confirm) Reset() {
 	*x = Confirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12328,7 +12413,7 @@ func (x *Confirm) String() string {
 func (*Confirm) ProtoMessage() {}
 
 func (x *Confirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12341,7 +12426,7 @@ func (x *Confirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confirm.ProtoReflect.Descriptor instead.
 func (*Confirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *Confirm) GetNode() uint32 {
@@ -12398,7 +12483,7 @@ type OpenBrick struct {
 
 func (x *OpenBrick) Reset() {
 	*x = OpenBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12410,7 +12495,7 @@ func (x *OpenBrick) String() string {
 func (*OpenBrick) ProtoMessage() {}
 
 func (x *OpenBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12423,7 +12508,7 @@ func (x *OpenBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenBrick.ProtoReflect.Descriptor instead.
 func (*OpenBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *OpenBrick) GetNode() uint32 {
@@ -12508,7 +12593,7 @@ type BrickSequences struct {
 
 func (x *BrickSequences) Reset() {
 	*x = BrickSequences{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12520,7 +12605,7 @@ func (x *BrickSequences) String() string {
 func (*BrickSequences) ProtoMessage() {}
 
 func (x *BrickSequences) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12533,7 +12618,7 @@ func (x *BrickSequences) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSequences.ProtoReflect.Descriptor instead.
 func (*BrickSequences) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *BrickSequences) GetNode() uint32 {
@@ -12567,7 +12652,7 @@ type BrickSequence struct {
 
 func (x *BrickSequence) Reset() {
 	*x = BrickSequence{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12579,7 +12664,7 @@ func (x *BrickSequence) String() string {
 func (*BrickSequence) ProtoMessage() {}
 
 func (x *BrickSequence) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12592,7 +12677,7 @@ func (x *BrickSequence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSequence.ProtoReflect.Descriptor instead.
 func (*BrickSequence) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *BrickSequence) GetId() []byte {
@@ -12621,7 +12706,7 @@ type DrainBrick struct {
 
 func (x *DrainBrick) Reset() {
 	*x = DrainBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12633,7 +12718,7 @@ func (x *DrainBrick) String() string {
 func (*DrainBrick) ProtoMessage() {}
 
 func (x *DrainBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12646,7 +12731,7 @@ func (x *DrainBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBrick.ProtoReflect.Descriptor instead.
 func (*DrainBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *DrainBrick) GetNode() string {
@@ -12682,7 +12767,7 @@ type RemoveBrick struct {
 
 func (x *RemoveBrick) Reset() {
 	*x = RemoveBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12694,7 +12779,7 @@ func (x *RemoveBrick) String() string {
 func (*RemoveBrick) ProtoMessage() {}
 
 func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12707,7 +12792,7 @@ func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBrick.ProtoReflect.Descriptor instead.
 func (*RemoveBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *RemoveBrick) GetNode() string {
@@ -12746,7 +12831,7 @@ type ReplaceBrick struct {
 
 func (x *ReplaceBrick) Reset() {
 	*x = ReplaceBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12758,7 +12843,7 @@ func (x *ReplaceBrick) String() string {
 func (*ReplaceBrick) ProtoMessage() {}
 
 func (x *ReplaceBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12771,7 +12856,7 @@ func (x *ReplaceBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceBrick.ProtoReflect.Descriptor instead.
 func (*ReplaceBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *ReplaceBrick) GetNode() uint32 {
@@ -12821,7 +12906,7 @@ type BrickResponds struct {
 
 func (x *BrickResponds) Reset() {
 	*x = BrickResponds{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12833,7 +12918,7 @@ func (x *BrickResponds) String() string {
 func (*BrickResponds) ProtoMessage() {}
 
 func (x *BrickResponds) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12846,7 +12931,7 @@ func (x *BrickResponds) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickResponds.ProtoReflect.Descriptor instead.
 func (*BrickResponds) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *BrickResponds) GetNode() uint32 {
@@ -12883,7 +12968,7 @@ type Gap struct {
 
 func (x *Gap) Reset() {
 	*x = Gap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12895,7 +12980,7 @@ func (x *Gap) String() string {
 func (*Gap) ProtoMessage() {}
 
 func (x *Gap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12908,7 +12993,7 @@ func (x *Gap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gap.ProtoReflect.Descriptor instead.
 func (*Gap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *Gap) GetLinks() []byte {
@@ -12950,7 +13035,7 @@ type AcceptLoss struct {
 
 func (x *AcceptLoss) Reset() {
 	*x = AcceptLoss{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12962,7 +13047,7 @@ func (x *AcceptLoss) String() string {
 func (*AcceptLoss) ProtoMessage() {}
 
 func (x *AcceptLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12975,7 +13060,7 @@ func (x *AcceptLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptLoss.ProtoReflect.Descriptor instead.
 func (*AcceptLoss) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *AcceptLoss) GetBricks() []*LinkMember {
@@ -13004,7 +13089,7 @@ type SealsRestored struct {
 
 func (x *SealsRestored) Reset() {
 	*x = SealsRestored{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13016,7 +13101,7 @@ func (x *SealsRestored) String() string {
 func (*SealsRestored) ProtoMessage() {}
 
 func (x *SealsRestored) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13029,7 +13114,7 @@ func (x *SealsRestored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealsRestored.ProtoReflect.Descriptor instead.
 func (*SealsRestored) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *SealsRestored) GetGmap() uint32 {
@@ -13065,7 +13150,7 @@ type KeptCopies struct {
 
 func (x *KeptCopies) Reset() {
 	*x = KeptCopies{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13077,7 +13162,7 @@ func (x *KeptCopies) String() string {
 func (*KeptCopies) ProtoMessage() {}
 
 func (x *KeptCopies) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13090,7 +13175,7 @@ func (x *KeptCopies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptCopies.ProtoReflect.Descriptor instead.
 func (*KeptCopies) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *KeptCopies) GetGmap() uint32 {
@@ -13132,7 +13217,7 @@ type KeptCopy struct {
 
 func (x *KeptCopy) Reset() {
 	*x = KeptCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13144,7 +13229,7 @@ func (x *KeptCopy) String() string {
 func (*KeptCopy) ProtoMessage() {}
 
 func (x *KeptCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13157,7 +13242,7 @@ func (x *KeptCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptCopy.ProtoReflect.Descriptor instead.
 func (*KeptCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *KeptCopy) GetNode() uint32 {
@@ -13241,7 +13326,7 @@ type Salvage struct {
 
 func (x *Salvage) Reset() {
 	*x = Salvage{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13253,7 +13338,7 @@ func (x *Salvage) String() string {
 func (*Salvage) ProtoMessage() {}
 
 func (x *Salvage) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13266,7 +13351,7 @@ func (x *Salvage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Salvage.ProtoReflect.Descriptor instead.
 func (*Salvage) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *Salvage) GetDisk() []byte {
@@ -13301,7 +13386,7 @@ type UpdateKept struct {
 
 func (x *UpdateKept) Reset() {
 	*x = UpdateKept{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13313,7 +13398,7 @@ func (x *UpdateKept) String() string {
 func (*UpdateKept) ProtoMessage() {}
 
 func (x *UpdateKept) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13326,7 +13411,7 @@ func (x *UpdateKept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateKept.ProtoReflect.Descriptor instead.
 func (*UpdateKept) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *UpdateKept) GetGmap() uint32 {
@@ -13408,7 +13493,7 @@ type LostBlocks struct {
 
 func (x *LostBlocks) Reset() {
 	*x = LostBlocks{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13420,7 +13505,7 @@ func (x *LostBlocks) String() string {
 func (*LostBlocks) ProtoMessage() {}
 
 func (x *LostBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13433,7 +13518,7 @@ func (x *LostBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostBlocks.ProtoReflect.Descriptor instead.
 func (*LostBlocks) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *LostBlocks) GetGmap() uint32 {
@@ -13497,7 +13582,7 @@ type LostPart struct {
 
 func (x *LostPart) Reset() {
 	*x = LostPart{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13509,7 +13594,7 @@ func (x *LostPart) String() string {
 func (*LostPart) ProtoMessage() {}
 
 func (x *LostPart) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13522,7 +13607,7 @@ func (x *LostPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostPart.ProtoReflect.Descriptor instead.
 func (*LostPart) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *LostPart) GetDisk() []byte {
@@ -13565,7 +13650,7 @@ type OverwrittenGap struct {
 
 func (x *OverwrittenGap) Reset() {
 	*x = OverwrittenGap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13577,7 +13662,7 @@ func (x *OverwrittenGap) String() string {
 func (*OverwrittenGap) ProtoMessage() {}
 
 func (x *OverwrittenGap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13590,7 +13675,7 @@ func (x *OverwrittenGap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverwrittenGap.ProtoReflect.Descriptor instead.
 func (*OverwrittenGap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *OverwrittenGap) GetDisk() []byte {
@@ -13630,7 +13715,7 @@ type Reopen struct {
 
 func (x *Reopen) Reset() {
 	*x = Reopen{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13642,7 +13727,7 @@ func (x *Reopen) String() string {
 func (*Reopen) ProtoMessage() {}
 
 func (x *Reopen) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13655,7 +13740,7 @@ func (x *Reopen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reopen.ProtoReflect.Descriptor instead.
 func (*Reopen) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *Reopen) GetNode() uint32 {
@@ -13713,7 +13798,7 @@ type Reconfigure struct {
 
 func (x *Reconfigure) Reset() {
 	*x = Reconfigure{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13725,7 +13810,7 @@ func (x *Reconfigure) String() string {
 func (*Reconfigure) ProtoMessage() {}
 
 func (x *Reconfigure) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13738,7 +13823,7 @@ func (x *Reconfigure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reconfigure.ProtoReflect.Descriptor instead.
 func (*Reconfigure) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *Reconfigure) GetLinks() []*LinkChange {
@@ -13776,7 +13861,7 @@ type LinkChange struct {
 
 func (x *LinkChange) Reset() {
 	*x = LinkChange{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13788,7 +13873,7 @@ func (x *LinkChange) String() string {
 func (*LinkChange) ProtoMessage() {}
 
 func (x *LinkChange) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13801,7 +13886,7 @@ func (x *LinkChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkChange.ProtoReflect.Descriptor instead.
 func (*LinkChange) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *LinkChange) GetGmap() uint32 {
@@ -13864,7 +13949,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13876,7 +13961,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13889,7 +13974,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *Fence) GetGmap() uint32 {
@@ -13955,7 +14040,7 @@ type FenceConfirm struct {
 
 func (x *FenceConfirm) Reset() {
 	*x = FenceConfirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13967,7 +14052,7 @@ func (x *FenceConfirm) String() string {
 func (*FenceConfirm) ProtoMessage() {}
 
 func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13980,7 +14065,7 @@ func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceConfirm.ProtoReflect.Descriptor instead.
 func (*FenceConfirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *FenceConfirm) GetGmap() uint32 {
@@ -14032,7 +14117,7 @@ type Rejoined struct {
 
 func (x *Rejoined) Reset() {
 	*x = Rejoined{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14044,7 +14129,7 @@ func (x *Rejoined) String() string {
 func (*Rejoined) ProtoMessage() {}
 
 func (x *Rejoined) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14057,7 +14142,7 @@ func (x *Rejoined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rejoined.ProtoReflect.Descriptor instead.
 func (*Rejoined) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *Rejoined) GetGmap() uint32 {
@@ -14110,7 +14195,7 @@ type Diverged struct {
 
 func (x *Diverged) Reset() {
 	*x = Diverged{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14122,7 +14207,7 @@ func (x *Diverged) String() string {
 func (*Diverged) ProtoMessage() {}
 
 func (x *Diverged) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14135,7 +14220,7 @@ func (x *Diverged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Diverged.ProtoReflect.Descriptor instead.
 func (*Diverged) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *Diverged) GetGmap() uint32 {
@@ -14196,7 +14281,7 @@ type Filled struct {
 
 func (x *Filled) Reset() {
 	*x = Filled{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14208,7 +14293,7 @@ func (x *Filled) String() string {
 func (*Filled) ProtoMessage() {}
 
 func (x *Filled) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14221,7 +14306,7 @@ func (x *Filled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filled.ProtoReflect.Descriptor instead.
 func (*Filled) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *Filled) GetGmap() uint32 {
@@ -14289,7 +14374,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14301,7 +14386,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14314,7 +14399,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *AddMember) GetGmap() uint32 {
@@ -14375,7 +14460,7 @@ type DropMember struct {
 
 func (x *DropMember) Reset() {
 	*x = DropMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14387,7 +14472,7 @@ func (x *DropMember) String() string {
 func (*DropMember) ProtoMessage() {}
 
 func (x *DropMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14400,7 +14485,7 @@ func (x *DropMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropMember.ProtoReflect.Descriptor instead.
 func (*DropMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *DropMember) GetGmap() uint32 {
@@ -14459,7 +14544,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14471,7 +14556,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14484,7 +14569,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *MoveShards) GetGmap() uint32 {
@@ -14538,7 +14623,7 @@ type ShardsChecked struct {
 
 func (x *ShardsChecked) Reset() {
 	*x = ShardsChecked{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14550,7 +14635,7 @@ func (x *ShardsChecked) String() string {
 func (*ShardsChecked) ProtoMessage() {}
 
 func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14563,7 +14648,7 @@ func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardsChecked.ProtoReflect.Descriptor instead.
 func (*ShardsChecked) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *ShardsChecked) GetGmap() uint32 {
@@ -14625,7 +14710,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14637,7 +14722,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14650,7 +14735,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *Freeze) GetFamily() uint32 {
@@ -14673,7 +14758,7 @@ type SetScrub struct {
 
 func (x *SetScrub) Reset() {
 	*x = SetScrub{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14685,7 +14770,7 @@ func (x *SetScrub) String() string {
 func (*SetScrub) ProtoMessage() {}
 
 func (x *SetScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14698,7 +14783,7 @@ func (x *SetScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScrub.ProtoReflect.Descriptor instead.
 func (*SetScrub) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{143}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *SetScrub) GetEveryS() uint32 {
@@ -14752,7 +14837,7 @@ type Scrubbed struct {
 
 func (x *Scrubbed) Reset() {
 	*x = Scrubbed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14764,7 +14849,7 @@ func (x *Scrubbed) String() string {
 func (*Scrubbed) ProtoMessage() {}
 
 func (x *Scrubbed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14777,7 +14862,7 @@ func (x *Scrubbed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrubbed.ProtoReflect.Descriptor instead.
 func (*Scrubbed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{144}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *Scrubbed) GetGmap() uint32 {
@@ -14893,7 +14978,7 @@ type ScrubFinding struct {
 
 func (x *ScrubFinding) Reset() {
 	*x = ScrubFinding{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14905,7 +14990,7 @@ func (x *ScrubFinding) String() string {
 func (*ScrubFinding) ProtoMessage() {}
 
 func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14918,7 +15003,7 @@ func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubFinding.ProtoReflect.Descriptor instead.
 func (*ScrubFinding) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{145}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *ScrubFinding) GetKind() ScrubFindingKind {
@@ -14981,7 +15066,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14993,7 +15078,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15006,7 +15091,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *Drain) GetName() string {
@@ -15034,7 +15119,7 @@ type Maintain struct {
 
 func (x *Maintain) Reset() {
 	*x = Maintain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15046,7 +15131,7 @@ func (x *Maintain) String() string {
 func (*Maintain) ProtoMessage() {}
 
 func (x *Maintain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15059,7 +15144,7 @@ func (x *Maintain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Maintain.ProtoReflect.Descriptor instead.
 func (*Maintain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{147}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *Maintain) GetName() string {
@@ -15088,7 +15173,7 @@ type Rebalance struct {
 
 func (x *Rebalance) Reset() {
 	*x = Rebalance{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15100,7 +15185,7 @@ func (x *Rebalance) String() string {
 func (*Rebalance) ProtoMessage() {}
 
 func (x *Rebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15113,7 +15198,7 @@ func (x *Rebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebalance.ProtoReflect.Descriptor instead.
 func (*Rebalance) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *Rebalance) GetOff() bool {
@@ -15153,7 +15238,7 @@ type ForceLink struct {
 
 func (x *ForceLink) Reset() {
 	*x = ForceLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15165,7 +15250,7 @@ func (x *ForceLink) String() string {
 func (*ForceLink) ProtoMessage() {}
 
 func (x *ForceLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15178,7 +15263,7 @@ func (x *ForceLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceLink.ProtoReflect.Descriptor instead.
 func (*ForceLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{149}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *ForceLink) GetGmap() uint32 {
@@ -15234,7 +15319,7 @@ type BumpVVer struct {
 
 func (x *BumpVVer) Reset() {
 	*x = BumpVVer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15246,7 +15331,7 @@ func (x *BumpVVer) String() string {
 func (*BumpVVer) ProtoMessage() {}
 
 func (x *BumpVVer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15259,7 +15344,7 @@ func (x *BumpVVer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BumpVVer.ProtoReflect.Descriptor instead.
 func (*BumpVVer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{150}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *BumpVVer) GetDisk() []byte {
@@ -15289,7 +15374,7 @@ type CompleteBarrier struct {
 
 func (x *CompleteBarrier) Reset() {
 	*x = CompleteBarrier{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15301,7 +15386,7 @@ func (x *CompleteBarrier) String() string {
 func (*CompleteBarrier) ProtoMessage() {}
 
 func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15314,7 +15399,7 @@ func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteBarrier.ProtoReflect.Descriptor instead.
 func (*CompleteBarrier) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{151}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *CompleteBarrier) GetDisk() []byte {
@@ -15357,7 +15442,7 @@ type BarrierAnswer struct {
 
 func (x *BarrierAnswer) Reset() {
 	*x = BarrierAnswer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15369,7 +15454,7 @@ func (x *BarrierAnswer) String() string {
 func (*BarrierAnswer) ProtoMessage() {}
 
 func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15382,7 +15467,7 @@ func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BarrierAnswer.ProtoReflect.Descriptor instead.
 func (*BarrierAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{152}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *BarrierAnswer) GetGmap() uint32 {
@@ -15424,7 +15509,7 @@ type CreateToken struct {
 
 func (x *CreateToken) Reset() {
 	*x = CreateToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15436,7 +15521,7 @@ func (x *CreateToken) String() string {
 func (*CreateToken) ProtoMessage() {}
 
 func (x *CreateToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15449,7 +15534,7 @@ func (x *CreateToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateToken.ProtoReflect.Descriptor instead.
 func (*CreateToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{153}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *CreateToken) GetHash() []byte {
@@ -15482,7 +15567,7 @@ type DeleteToken struct {
 
 func (x *DeleteToken) Reset() {
 	*x = DeleteToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15494,7 +15579,7 @@ func (x *DeleteToken) String() string {
 func (*DeleteToken) ProtoMessage() {}
 
 func (x *DeleteToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15507,7 +15592,7 @@ func (x *DeleteToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteToken.ProtoReflect.Descriptor instead.
 func (*DeleteToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{154}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *DeleteToken) GetHash() []byte {
@@ -15526,7 +15611,7 @@ type RemoveAccess struct {
 
 func (x *RemoveAccess) Reset() {
 	*x = RemoveAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15538,7 +15623,7 @@ func (x *RemoveAccess) String() string {
 func (*RemoveAccess) ProtoMessage() {}
 
 func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15551,7 +15636,7 @@ func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveAccess.ProtoReflect.Descriptor instead.
 func (*RemoveAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{155}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *RemoveAccess) GetName() string {
@@ -15574,7 +15659,7 @@ type ChangeAccess struct {
 
 func (x *ChangeAccess) Reset() {
 	*x = ChangeAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15586,7 +15671,7 @@ func (x *ChangeAccess) String() string {
 func (*ChangeAccess) ProtoMessage() {}
 
 func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15599,7 +15684,7 @@ func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeAccess.ProtoReflect.Descriptor instead.
 func (*ChangeAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{156}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *ChangeAccess) GetName() string {
@@ -15644,7 +15729,7 @@ type NoteArrival struct {
 
 func (x *NoteArrival) Reset() {
 	*x = NoteArrival{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15656,7 +15741,7 @@ func (x *NoteArrival) String() string {
 func (*NoteArrival) ProtoMessage() {}
 
 func (x *NoteArrival) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15669,7 +15754,7 @@ func (x *NoteArrival) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteArrival.ProtoReflect.Descriptor instead.
 func (*NoteArrival) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{157}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *NoteArrival) GetDisk() string {
@@ -15724,7 +15809,7 @@ type SetCA struct {
 
 func (x *SetCA) Reset() {
 	*x = SetCA{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15736,7 +15821,7 @@ func (x *SetCA) String() string {
 func (*SetCA) ProtoMessage() {}
 
 func (x *SetCA) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15749,7 +15834,7 @@ func (x *SetCA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCA.ProtoReflect.Descriptor instead.
 func (*SetCA) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{158}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *SetCA) GetCertificate() []byte {
@@ -15823,7 +15908,7 @@ type UpdateNode struct {
 
 func (x *UpdateNode) Reset() {
 	*x = UpdateNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15835,7 +15920,7 @@ func (x *UpdateNode) String() string {
 func (*UpdateNode) ProtoMessage() {}
 
 func (x *UpdateNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15848,7 +15933,7 @@ func (x *UpdateNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNode.ProtoReflect.Descriptor instead.
 func (*UpdateNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{159}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *UpdateNode) GetNode() uint32 {
@@ -15910,7 +15995,7 @@ type SetTimeScale struct {
 
 func (x *SetTimeScale) Reset() {
 	*x = SetTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15922,7 +16007,7 @@ func (x *SetTimeScale) String() string {
 func (*SetTimeScale) ProtoMessage() {}
 
 func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15935,7 +16020,7 @@ func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeScale.ProtoReflect.Descriptor instead.
 func (*SetTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{160}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *SetTimeScale) GetPermille() uint32 {
@@ -15956,7 +16041,7 @@ type Classes struct {
 
 func (x *Classes) Reset() {
 	*x = Classes{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15968,7 +16053,7 @@ func (x *Classes) String() string {
 func (*Classes) ProtoMessage() {}
 
 func (x *Classes) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15981,7 +16066,7 @@ func (x *Classes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Classes.ProtoReflect.Descriptor instead.
 func (*Classes) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{161}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *Classes) GetCopies() string {
@@ -16009,7 +16094,7 @@ type SetBrickClass struct {
 
 func (x *SetBrickClass) Reset() {
 	*x = SetBrickClass{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16021,7 +16106,7 @@ func (x *SetBrickClass) String() string {
 func (*SetBrickClass) ProtoMessage() {}
 
 func (x *SetBrickClass) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16034,7 +16119,7 @@ func (x *SetBrickClass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBrickClass.ProtoReflect.Descriptor instead.
 func (*SetBrickClass) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{162}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *SetBrickClass) GetNode() string {
@@ -16070,7 +16155,7 @@ type RenameClass struct {
 
 func (x *RenameClass) Reset() {
 	*x = RenameClass{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16082,7 +16167,7 @@ func (x *RenameClass) String() string {
 func (*RenameClass) ProtoMessage() {}
 
 func (x *RenameClass) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16095,7 +16180,7 @@ func (x *RenameClass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameClass.ProtoReflect.Descriptor instead.
 func (*RenameClass) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{163}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *RenameClass) GetFrom() string {
@@ -16129,7 +16214,7 @@ type SetDefaultClass struct {
 
 func (x *SetDefaultClass) Reset() {
 	*x = SetDefaultClass{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16141,7 +16226,7 @@ func (x *SetDefaultClass) String() string {
 func (*SetDefaultClass) ProtoMessage() {}
 
 func (x *SetDefaultClass) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16154,7 +16239,7 @@ func (x *SetDefaultClass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetDefaultClass.ProtoReflect.Descriptor instead.
 func (*SetDefaultClass) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{164}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *SetDefaultClass) GetClass() string {
@@ -16174,7 +16259,7 @@ type RequireEncryption struct {
 
 func (x *RequireEncryption) Reset() {
 	*x = RequireEncryption{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16186,7 +16271,7 @@ func (x *RequireEncryption) String() string {
 func (*RequireEncryption) ProtoMessage() {}
 
 func (x *RequireEncryption) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16199,7 +16284,7 @@ func (x *RequireEncryption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequireEncryption.ProtoReflect.Descriptor instead.
 func (*RequireEncryption) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{165}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *RequireEncryption) GetOff() bool {
@@ -16219,7 +16304,7 @@ type AdvanceTimeScale struct {
 
 func (x *AdvanceTimeScale) Reset() {
 	*x = AdvanceTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16231,7 +16316,7 @@ func (x *AdvanceTimeScale) String() string {
 func (*AdvanceTimeScale) ProtoMessage() {}
 
 func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16244,7 +16329,7 @@ func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceTimeScale.ProtoReflect.Descriptor instead.
 func (*AdvanceTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{166}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *AdvanceTimeScale) GetStep() uint64 {
@@ -16264,7 +16349,7 @@ type Hosts struct {
 
 func (x *Hosts) Reset() {
 	*x = Hosts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16276,7 +16361,7 @@ func (x *Hosts) String() string {
 func (*Hosts) ProtoMessage() {}
 
 func (x *Hosts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16289,7 +16374,7 @@ func (x *Hosts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hosts.ProtoReflect.Descriptor instead.
 func (*Hosts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{167}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *Hosts) GetNames() []string {
@@ -16316,7 +16401,7 @@ type BrickFailed struct {
 
 func (x *BrickFailed) Reset() {
 	*x = BrickFailed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16328,7 +16413,7 @@ func (x *BrickFailed) String() string {
 func (*BrickFailed) ProtoMessage() {}
 
 func (x *BrickFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16341,7 +16426,7 @@ func (x *BrickFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickFailed.ProtoReflect.Descriptor instead.
 func (*BrickFailed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{168}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *BrickFailed) GetNode() uint32 {
@@ -16418,7 +16503,7 @@ type BrickSpace struct {
 
 func (x *BrickSpace) Reset() {
 	*x = BrickSpace{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16430,7 +16515,7 @@ func (x *BrickSpace) String() string {
 func (*BrickSpace) ProtoMessage() {}
 
 func (x *BrickSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16443,7 +16528,7 @@ func (x *BrickSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSpace.ProtoReflect.Descriptor instead.
 func (*BrickSpace) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{169}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *BrickSpace) GetNode() uint32 {
@@ -16525,7 +16610,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16537,7 +16622,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16550,7 +16635,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{170}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *Note) GetKind() string {
@@ -16638,7 +16723,7 @@ type CreateDisk struct {
 
 func (x *CreateDisk) Reset() {
 	*x = CreateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16650,7 +16735,7 @@ func (x *CreateDisk) String() string {
 func (*CreateDisk) ProtoMessage() {}
 
 func (x *CreateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16663,7 +16748,7 @@ func (x *CreateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateDisk.ProtoReflect.Descriptor instead.
 func (*CreateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{171}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *CreateDisk) GetId() []byte {
@@ -16879,7 +16964,7 @@ type StepCopy struct {
 
 func (x *StepCopy) Reset() {
 	*x = StepCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16891,7 +16976,7 @@ func (x *StepCopy) String() string {
 func (*StepCopy) ProtoMessage() {}
 
 func (x *StepCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16904,7 +16989,7 @@ func (x *StepCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCopy.ProtoReflect.Descriptor instead.
 func (*StepCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{172}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *StepCopy) GetDisk() []byte {
@@ -16975,7 +17060,7 @@ type AdvanceConversion struct {
 
 func (x *AdvanceConversion) Reset() {
 	*x = AdvanceConversion{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16987,7 +17072,7 @@ func (x *AdvanceConversion) String() string {
 func (*AdvanceConversion) ProtoMessage() {}
 
 func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17000,7 +17085,7 @@ func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceConversion.ProtoReflect.Descriptor instead.
 func (*AdvanceConversion) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{173}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *AdvanceConversion) GetDisk() []byte {
@@ -17038,7 +17123,7 @@ type CopyVerified struct {
 
 func (x *CopyVerified) Reset() {
 	*x = CopyVerified{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17050,7 +17135,7 @@ func (x *CopyVerified) String() string {
 func (*CopyVerified) ProtoMessage() {}
 
 func (x *CopyVerified) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17063,7 +17148,7 @@ func (x *CopyVerified) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyVerified.ProtoReflect.Descriptor instead.
 func (*CopyVerified) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{174}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *CopyVerified) GetDisk() []byte {
@@ -17111,7 +17196,7 @@ type ReleaseHold struct {
 
 func (x *ReleaseHold) Reset() {
 	*x = ReleaseHold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17123,7 +17208,7 @@ func (x *ReleaseHold) String() string {
 func (*ReleaseHold) ProtoMessage() {}
 
 func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17136,7 +17221,7 @@ func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseHold.ProtoReflect.Descriptor instead.
 func (*ReleaseHold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{175}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *ReleaseHold) GetCut() []byte {
@@ -17161,7 +17246,7 @@ type Cut struct {
 
 func (x *Cut) Reset() {
 	*x = Cut{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17173,7 +17258,7 @@ func (x *Cut) String() string {
 func (*Cut) ProtoMessage() {}
 
 func (x *Cut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17186,7 +17271,7 @@ func (x *Cut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cut.ProtoReflect.Descriptor instead.
 func (*Cut) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{176}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *Cut) GetCut() []byte {
@@ -17244,7 +17329,7 @@ type CutDisk struct {
 
 func (x *CutDisk) Reset() {
 	*x = CutDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17256,7 +17341,7 @@ func (x *CutDisk) String() string {
 func (*CutDisk) ProtoMessage() {}
 
 func (x *CutDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17269,7 +17354,7 @@ func (x *CutDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDisk.ProtoReflect.Descriptor instead.
 func (*CutDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{177}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *CutDisk) GetDisk() []byte {
@@ -17366,7 +17451,7 @@ type GMapVersions struct {
 
 func (x *GMapVersions) Reset() {
 	*x = GMapVersions{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17378,7 +17463,7 @@ func (x *GMapVersions) String() string {
 func (*GMapVersions) ProtoMessage() {}
 
 func (x *GMapVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17391,7 +17476,7 @@ func (x *GMapVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMapVersions.ProtoReflect.Descriptor instead.
 func (*GMapVersions) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{178}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *GMapVersions) GetGmap() uint32 {
@@ -17417,7 +17502,7 @@ type RemoveSchedule struct {
 
 func (x *RemoveSchedule) Reset() {
 	*x = RemoveSchedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17429,7 +17514,7 @@ func (x *RemoveSchedule) String() string {
 func (*RemoveSchedule) ProtoMessage() {}
 
 func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17442,7 +17527,7 @@ func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSchedule.ProtoReflect.Descriptor instead.
 func (*RemoveSchedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{179}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *RemoveSchedule) GetName() string {
@@ -17461,7 +17546,7 @@ type RemoveReplication struct {
 
 func (x *RemoveReplication) Reset() {
 	*x = RemoveReplication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17473,7 +17558,7 @@ func (x *RemoveReplication) String() string {
 func (*RemoveReplication) ProtoMessage() {}
 
 func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17486,7 +17571,7 @@ func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplication.ProtoReflect.Descriptor instead.
 func (*RemoveReplication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{180}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{181}
 }
 
 func (x *RemoveReplication) GetDisk() []byte {
@@ -17509,7 +17594,7 @@ type NoteReplicated struct {
 
 func (x *NoteReplicated) Reset() {
 	*x = NoteReplicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17521,7 +17606,7 @@ func (x *NoteReplicated) String() string {
 func (*NoteReplicated) ProtoMessage() {}
 
 func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17534,7 +17619,7 @@ func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteReplicated.ProtoReflect.Descriptor instead.
 func (*NoteReplicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{181}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{182}
 }
 
 func (x *NoteReplicated) GetDisk() []byte {
@@ -17578,7 +17663,7 @@ type MergeEpoch struct {
 
 func (x *MergeEpoch) Reset() {
 	*x = MergeEpoch{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17590,7 +17675,7 @@ func (x *MergeEpoch) String() string {
 func (*MergeEpoch) ProtoMessage() {}
 
 func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17603,7 +17688,7 @@ func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeEpoch.ProtoReflect.Descriptor instead.
 func (*MergeEpoch) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{182}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *MergeEpoch) GetFamily() uint32 {
@@ -17644,7 +17729,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17656,7 +17741,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17669,7 +17754,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{183}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{184}
 }
 
 func (x *DeleteSnapshot) GetDisk() string {
@@ -17709,7 +17794,7 @@ type UpdateDisk struct {
 
 func (x *UpdateDisk) Reset() {
 	*x = UpdateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17721,7 +17806,7 @@ func (x *UpdateDisk) String() string {
 func (*UpdateDisk) ProtoMessage() {}
 
 func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17734,7 +17819,7 @@ func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateDisk.ProtoReflect.Descriptor instead.
 func (*UpdateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{184}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{185}
 }
 
 func (x *UpdateDisk) GetName() string {
@@ -17854,7 +17939,7 @@ type DeleteDisk struct {
 
 func (x *DeleteDisk) Reset() {
 	*x = DeleteDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17866,7 +17951,7 @@ func (x *DeleteDisk) String() string {
 func (*DeleteDisk) ProtoMessage() {}
 
 func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17879,7 +17964,7 @@ func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDisk.ProtoReflect.Descriptor instead.
 func (*DeleteDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{185}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{186}
 }
 
 func (x *DeleteDisk) GetName() string {
@@ -17924,7 +18009,7 @@ type Trash struct {
 
 func (x *Trash) Reset() {
 	*x = Trash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17936,7 +18021,7 @@ func (x *Trash) String() string {
 func (*Trash) ProtoMessage() {}
 
 func (x *Trash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17949,7 +18034,7 @@ func (x *Trash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trash.ProtoReflect.Descriptor instead.
 func (*Trash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{186}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{187}
 }
 
 func (x *Trash) GetKeepS() uint64 {
@@ -18001,7 +18086,7 @@ type TrashEntry struct {
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18013,7 +18098,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18026,7 +18111,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{187}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{188}
 }
 
 func (x *TrashEntry) GetNumber() uint64 {
@@ -18081,7 +18166,7 @@ type SetTrash struct {
 
 func (x *SetTrash) Reset() {
 	*x = SetTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18093,7 +18178,7 @@ func (x *SetTrash) String() string {
 func (*SetTrash) ProtoMessage() {}
 
 func (x *SetTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18106,7 +18191,7 @@ func (x *SetTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTrash.ProtoReflect.Descriptor instead.
 func (*SetTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{188}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{189}
 }
 
 func (x *SetTrash) GetKeepS() uint64 {
@@ -18132,7 +18217,7 @@ type ShortenTrash struct {
 
 func (x *ShortenTrash) Reset() {
 	*x = ShortenTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18144,7 +18229,7 @@ func (x *ShortenTrash) String() string {
 func (*ShortenTrash) ProtoMessage() {}
 
 func (x *ShortenTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18157,7 +18242,7 @@ func (x *ShortenTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenTrash.ProtoReflect.Descriptor instead.
 func (*ShortenTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{189}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{190}
 }
 
 type RestoreTrash struct {
@@ -18171,7 +18256,7 @@ type RestoreTrash struct {
 
 func (x *RestoreTrash) Reset() {
 	*x = RestoreTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18183,7 +18268,7 @@ func (x *RestoreTrash) String() string {
 func (*RestoreTrash) ProtoMessage() {}
 
 func (x *RestoreTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18196,7 +18281,7 @@ func (x *RestoreTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrash.ProtoReflect.Descriptor instead.
 func (*RestoreTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{190}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *RestoreTrash) GetEntry() uint64 {
@@ -18231,7 +18316,7 @@ type EmptyTrash struct {
 
 func (x *EmptyTrash) Reset() {
 	*x = EmptyTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18243,7 +18328,7 @@ func (x *EmptyTrash) String() string {
 func (*EmptyTrash) ProtoMessage() {}
 
 func (x *EmptyTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18256,7 +18341,7 @@ func (x *EmptyTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmptyTrash.ProtoReflect.Descriptor instead.
 func (*EmptyTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{191}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{192}
 }
 
 func (x *EmptyTrash) GetEntries() []uint64 {
@@ -18291,7 +18376,7 @@ type FamilyFreed struct {
 
 func (x *FamilyFreed) Reset() {
 	*x = FamilyFreed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[192]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18303,7 +18388,7 @@ func (x *FamilyFreed) String() string {
 func (*FamilyFreed) ProtoMessage() {}
 
 func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[192]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18316,7 +18401,7 @@ func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FamilyFreed.ProtoReflect.Descriptor instead.
 func (*FamilyFreed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{192}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *FamilyFreed) GetFamily() uint32 {
@@ -18349,7 +18434,7 @@ type CreateTarget struct {
 
 func (x *CreateTarget) Reset() {
 	*x = CreateTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[193]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18361,7 +18446,7 @@ func (x *CreateTarget) String() string {
 func (*CreateTarget) ProtoMessage() {}
 
 func (x *CreateTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[193]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18374,7 +18459,7 @@ func (x *CreateTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTarget.ProtoReflect.Descriptor instead.
 func (*CreateTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{193}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{194}
 }
 
 func (x *CreateTarget) GetName() string {
@@ -18394,7 +18479,7 @@ type DeleteTarget struct {
 
 func (x *DeleteTarget) Reset() {
 	*x = DeleteTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[194]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18406,7 +18491,7 @@ func (x *DeleteTarget) String() string {
 func (*DeleteTarget) ProtoMessage() {}
 
 func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[194]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18419,7 +18504,7 @@ func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTarget.ProtoReflect.Descriptor instead.
 func (*DeleteTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{194}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *DeleteTarget) GetName() string {
@@ -18453,7 +18538,7 @@ type MapLun struct {
 
 func (x *MapLun) Reset() {
 	*x = MapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[195]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18465,7 +18550,7 @@ func (x *MapLun) String() string {
 func (*MapLun) ProtoMessage() {}
 
 func (x *MapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[195]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18478,7 +18563,7 @@ func (x *MapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLun.ProtoReflect.Descriptor instead.
 func (*MapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{195}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{196}
 }
 
 func (x *MapLun) GetTarget() string {
@@ -18556,7 +18641,7 @@ type UnmapLun struct {
 
 func (x *UnmapLun) Reset() {
 	*x = UnmapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[196]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18568,7 +18653,7 @@ func (x *UnmapLun) String() string {
 func (*UnmapLun) ProtoMessage() {}
 
 func (x *UnmapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[196]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18581,7 +18666,7 @@ func (x *UnmapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLun.ProtoReflect.Descriptor instead.
 func (*UnmapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{196}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{197}
 }
 
 func (x *UnmapLun) GetTarget() string {
@@ -18624,7 +18709,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[197]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18636,7 +18721,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[197]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18649,7 +18734,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{197}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *SetAcl) GetTarget() string {
@@ -18692,7 +18777,7 @@ type SetChap struct {
 
 func (x *SetChap) Reset() {
 	*x = SetChap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[198]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18704,7 +18789,7 @@ func (x *SetChap) String() string {
 func (*SetChap) ProtoMessage() {}
 
 func (x *SetChap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[198]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18717,7 +18802,7 @@ func (x *SetChap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChap.ProtoReflect.Descriptor instead.
 func (*SetChap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{198}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{199}
 }
 
 func (x *SetChap) GetTarget() string {
@@ -18746,7 +18831,7 @@ type SwapReservation struct {
 
 func (x *SwapReservation) Reset() {
 	*x = SwapReservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[199]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18758,7 +18843,7 @@ func (x *SwapReservation) String() string {
 func (*SwapReservation) ProtoMessage() {}
 
 func (x *SwapReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[199]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18771,7 +18856,7 @@ func (x *SwapReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwapReservation.ProtoReflect.Descriptor instead.
 func (*SwapReservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{199}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *SwapReservation) GetDisk() []byte {
@@ -18826,7 +18911,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[200]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18838,7 +18923,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[200]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18851,7 +18936,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{200}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{201}
 }
 
 func (x *Message) GetKind() isMessage_Kind {
@@ -19047,7 +19132,7 @@ type Forgot struct {
 
 func (x *Forgot) Reset() {
 	*x = Forgot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[201]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19059,7 +19144,7 @@ func (x *Forgot) String() string {
 func (*Forgot) ProtoMessage() {}
 
 func (x *Forgot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[201]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19072,7 +19157,7 @@ func (x *Forgot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forgot.ProtoReflect.Descriptor instead.
 func (*Forgot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{201}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{202}
 }
 
 func (x *Forgot) GetLast() uint64 {
@@ -19097,7 +19182,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[202]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19109,7 +19194,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[202]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19122,7 +19207,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{202}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *Renew) GetSentNs() int64 {
@@ -19179,7 +19264,7 @@ type Observed struct {
 
 func (x *Observed) Reset() {
 	*x = Observed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[203]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19191,7 +19276,7 @@ func (x *Observed) String() string {
 func (*Observed) ProtoMessage() {}
 
 func (x *Observed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[203]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19204,7 +19289,7 @@ func (x *Observed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Observed.ProtoReflect.Descriptor instead.
 func (*Observed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{203}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{204}
 }
 
 func (x *Observed) GetFindings() []*Finding {
@@ -19243,7 +19328,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[204]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19255,7 +19340,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[204]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19268,7 +19353,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{204}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{205}
 }
 
 func (x *Finding) GetNode() uint32 {
@@ -19331,7 +19416,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[205]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19343,7 +19428,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[205]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19356,7 +19441,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{205}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{206}
 }
 
 func (x *Grant) GetSentNs() int64 {
@@ -19432,7 +19517,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[206]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19444,7 +19529,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[206]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19457,7 +19542,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{206}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{207}
 }
 
 func (x *Propose) GetProposal() []byte {
@@ -19482,7 +19567,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[207]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19494,7 +19579,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[207]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19507,7 +19592,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{207}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{208}
 }
 
 func (x *Refused) GetSession() uint64 {
@@ -19567,7 +19652,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[208]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19579,7 +19664,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[208]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19592,7 +19677,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{208}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{209}
 }
 
 func (x *Piece) GetId() uint64 {
@@ -19647,7 +19732,7 @@ type PieceAck struct {
 
 func (x *PieceAck) Reset() {
 	*x = PieceAck{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[209]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19659,7 +19744,7 @@ func (x *PieceAck) String() string {
 func (*PieceAck) ProtoMessage() {}
 
 func (x *PieceAck) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[209]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19672,7 +19757,7 @@ func (x *PieceAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PieceAck.ProtoReflect.Descriptor instead.
 func (*PieceAck) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{209}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{210}
 }
 
 func (x *PieceAck) GetId() uint64 {
@@ -19704,7 +19789,7 @@ type Complaint struct {
 
 func (x *Complaint) Reset() {
 	*x = Complaint{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[210]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19716,7 +19801,7 @@ func (x *Complaint) String() string {
 func (*Complaint) ProtoMessage() {}
 
 func (x *Complaint) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[210]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19729,7 +19814,7 @@ func (x *Complaint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complaint.ProtoReflect.Descriptor instead.
 func (*Complaint) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{210}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{211}
 }
 
 func (x *Complaint) GetGmap() uint32 {
@@ -19784,7 +19869,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[211]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19796,7 +19881,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[211]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19809,7 +19894,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{211}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{212}
 }
 
 func (x *Release) GetIncarnation() uint64 {
@@ -19830,7 +19915,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[212]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19842,7 +19927,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[212]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19855,7 +19940,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{212}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{213}
 }
 
 func (x *Death) GetNode() uint32 {
@@ -19885,7 +19970,7 @@ type ChangeHost_Gift struct {
 
 func (x *ChangeHost_Gift) Reset() {
 	*x = ChangeHost_Gift{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[213]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19897,7 +19982,7 @@ func (x *ChangeHost_Gift) String() string {
 func (*ChangeHost_Gift) ProtoMessage() {}
 
 func (x *ChangeHost_Gift) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[213]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19910,7 +19995,7 @@ func (x *ChangeHost_Gift) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeHost_Gift.ProtoReflect.Descriptor instead.
 func (*ChangeHost_Gift) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92, 0}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93, 0}
 }
 
 func (x *ChangeHost_Gift) GetDisk() string {
@@ -19957,7 +20042,7 @@ type LimitTarget_Texts struct {
 
 func (x *LimitTarget_Texts) Reset() {
 	*x = LimitTarget_Texts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[214]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19969,7 +20054,7 @@ func (x *LimitTarget_Texts) String() string {
 func (*LimitTarget_Texts) ProtoMessage() {}
 
 func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[214]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19982,7 +20067,7 @@ func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget_Texts.ProtoReflect.Descriptor instead.
 func (*LimitTarget_Texts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95, 0}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96, 0}
 }
 
 func (x *LimitTarget_Texts) GetAll() []string {
@@ -20001,7 +20086,7 @@ type LimitTarget_Numbers struct {
 
 func (x *LimitTarget_Numbers) Reset() {
 	*x = LimitTarget_Numbers{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[215]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[216]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20013,7 +20098,7 @@ func (x *LimitTarget_Numbers) String() string {
 func (*LimitTarget_Numbers) ProtoMessage() {}
 
 func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[215]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[216]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20026,7 +20111,7 @@ func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget_Numbers.ProtoReflect.Descriptor instead.
 func (*LimitTarget_Numbers) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95, 1}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96, 1}
 }
 
 func (x *LimitTarget_Numbers) GetAll() []uint32 {
@@ -20071,7 +20156,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12'\n" +
-	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\xa3\x17\n" +
+	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\xde\x17\n" +
 	"\x05State\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1f\n" +
@@ -20114,7 +20199,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06access\x18n \x03(\v2\x12.petal.meta.AccessR\x06access\x12E\n" +
 	"\x10initiator_groups\x18s \x03(\v2\x1a.petal.meta.InitiatorGroupR\x0finitiatorGroups\x126\n" +
 	"\tsnapshots\x18x \x03(\v2\x18.petal.meta.DiskSnapshotR\tsnapshots\x12&\n" +
-	"\x05holds\x18y \x03(\v2\x10.petal.meta.HoldR\x05holds\x123\n" +
+	"\x05holds\x18y \x03(\v2\x10.petal.meta.HoldR\x05holds\x129\n" +
+	"\fformer_plans\x18z \x03(\v2\x16.petal.meta.FormerPlanR\vformerPlans\x123\n" +
 	"\tschedules\x18\x82\x01 \x03(\v2\x14.petal.meta.ScheduleR\tschedules\x12(\n" +
 	"\x05clock\x18\xa4\x03 \x01(\v2\x11.petal.meta.ClockR\x05clock\x12&\n" +
 	"\flock_limit_s\x18\xa5\x03 \x01(\x04H\x00R\n" +
@@ -20549,7 +20635,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x18\n" +
 	"\ahistory\x18\x03 \x01(\fR\ahistory\x12\x14\n" +
 	"\x05alarm\x18\x04 \x01(\tR\x05alarm\x12\x18\n" +
-	"\adismiss\x18\x05 \x01(\bR\adismiss\"\xa4\x03\n" +
+	"\adismiss\x18\x05 \x01(\bR\adismiss\"\xba\x03\n" +
 	"\vReplication\x12\x14\n" +
 	"\x05disks\x18\x01 \x03(\fR\x05disks\x12\x14\n" +
 	"\x05names\x18\x02 \x03(\tR\x05names\x12\x0e\n" +
@@ -20564,7 +20650,15 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\tnext_keep\x18\x94\x05 \x01(\rR\bnextKeep\x122\n" +
 	"\tnext_from\x18\x95\x05 \x01(\v2\x14.petal.meta.DeadlineR\bnextFrom\x12\x1d\n" +
 	"\tuncounted\x18\x96\x05 \x01(\bR\tuncounted\x12\x15\n" +
-	"\x05limit\x18\xb4\x06 \x01(\x04R\x05limit\"\xbc\x01\n" +
+	"\x05limit\x18\xb4\x06 \x01(\x04R\x05limit\x12\x14\n" +
+	"\x05bases\x18\t \x03(\fR\x05bases\"\xca\x01\n" +
+	"\n" +
+	"FormerPlan\x12\x16\n" +
+	"\x06absent\x18\x01 \x03(\fR\x06absent\x120\n" +
+	"\bschedule\x18\x02 \x01(\v2\x14.petal.meta.ScheduleR\bschedule\x127\n" +
+	"\vbackup_plan\x18\x03 \x01(\v2\x16.petal.meta.BackupPlanR\n" +
+	"backupPlan\x129\n" +
+	"\vreplication\x18\x04 \x01(\v2\x17.petal.meta.ReplicationR\vreplication\"\xbc\x01\n" +
 	"\n" +
 	"Replicated\x12\x12\n" +
 	"\x04sent\x18\x01 \x01(\fR\x04sent\x12\x17\n" +
@@ -21840,7 +21934,7 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 216)
+var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 217)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(NodeKind)(0),               // 0: petal.meta.NodeKind
 	(ExpiryRule)(0),             // 1: petal.meta.ExpiryRule
@@ -21910,177 +22004,178 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*SetAutoLock)(nil),         // 65: petal.meta.SetAutoLock
 	(*RecordRewrites)(nil),      // 66: petal.meta.RecordRewrites
 	(*Replication)(nil),         // 67: petal.meta.Replication
-	(*Replicated)(nil),          // 68: petal.meta.Replicated
-	(*BackupStore)(nil),         // 69: petal.meta.BackupStore
-	(*SetBackupStore)(nil),      // 70: petal.meta.SetBackupStore
-	(*BackupProof)(nil),         // 71: petal.meta.BackupProof
-	(*BackupDamage)(nil),        // 72: petal.meta.BackupDamage
-	(*NoteProof)(nil),           // 73: petal.meta.NoteProof
-	(*RemoveBackupStore)(nil),   // 74: petal.meta.RemoveBackupStore
-	(*BackupPlan)(nil),          // 75: petal.meta.BackupPlan
-	(*BackupResult)(nil),        // 76: petal.meta.BackupResult
-	(*RemoveBackupPlan)(nil),    // 77: petal.meta.RemoveBackupPlan
-	(*NoteBackup)(nil),          // 78: petal.meta.NoteBackup
-	(*Policy)(nil),              // 79: petal.meta.Policy
-	(*SetPolicy)(nil),           // 80: petal.meta.SetPolicy
-	(*RemovePolicy)(nil),        // 81: petal.meta.RemovePolicy
-	(*ReleaseDisks)(nil),        // 82: petal.meta.ReleaseDisks
-	(*BackupsDeleted)(nil),      // 83: petal.meta.BackupsDeleted
-	(*PendingPolicy)(nil),       // 84: petal.meta.PendingPolicy
-	(*PolicyMember)(nil),        // 85: petal.meta.PolicyMember
-	(*ExpiringBackups)(nil),     // 86: petal.meta.ExpiringBackups
-	(*Hold)(nil),                // 87: petal.meta.Hold
-	(*Disk)(nil),                // 88: petal.meta.Disk
-	(*Limits)(nil),              // 89: petal.meta.Limits
-	(*Restore)(nil),             // 90: petal.meta.Restore
-	(*RestoreStatus)(nil),       // 91: petal.meta.RestoreStatus
-	(*NoteRestore)(nil),         // 92: petal.meta.NoteRestore
-	(*CancelRestore)(nil),       // 93: petal.meta.CancelRestore
-	(*DiskCopy)(nil),            // 94: petal.meta.DiskCopy
-	(*Conversion)(nil),          // 95: petal.meta.Conversion
-	(*Lun)(nil),                 // 96: petal.meta.Lun
-	(*Chap)(nil),                // 97: petal.meta.Chap
-	(*Target)(nil),              // 98: petal.meta.Target
-	(*InitiatorGroup)(nil),      // 99: petal.meta.InitiatorGroup
-	(*ChangeHost)(nil),          // 100: petal.meta.ChangeHost
-	(*ChapUser)(nil),            // 101: petal.meta.ChapUser
-	(*ChangeGroup)(nil),         // 102: petal.meta.ChangeGroup
-	(*LimitTarget)(nil),         // 103: petal.meta.LimitTarget
-	(*MaskLun)(nil),             // 104: petal.meta.MaskLun
-	(*SetChapUser)(nil),         // 105: petal.meta.SetChapUser
-	(*RenameTarget)(nil),        // 106: petal.meta.RenameTarget
-	(*Reencrypt)(nil),           // 107: petal.meta.Reencrypt
-	(*Reencrypted)(nil),         // 108: petal.meta.Reencrypted
-	(*Reservation)(nil),         // 109: petal.meta.Reservation
-	(*Retired)(nil),             // 110: petal.meta.Retired
-	(*Command)(nil),             // 111: petal.meta.Command
-	(*BoundName)(nil),           // 112: petal.meta.BoundName
-	(*Init)(nil),                // 113: petal.meta.Init
-	(*Start)(nil),               // 114: petal.meta.Start
-	(*SeenLink)(nil),            // 115: petal.meta.SeenLink
-	(*Join)(nil),                // 116: petal.meta.Join
-	(*ReplaceNode)(nil),         // 117: petal.meta.ReplaceNode
-	(*FoundBrick)(nil),          // 118: petal.meta.FoundBrick
-	(*Leave)(nil),               // 119: petal.meta.Leave
-	(*Confirm)(nil),             // 120: petal.meta.Confirm
-	(*OpenBrick)(nil),           // 121: petal.meta.OpenBrick
-	(*BrickSequences)(nil),      // 122: petal.meta.BrickSequences
-	(*BrickSequence)(nil),       // 123: petal.meta.BrickSequence
-	(*DrainBrick)(nil),          // 124: petal.meta.DrainBrick
-	(*RemoveBrick)(nil),         // 125: petal.meta.RemoveBrick
-	(*ReplaceBrick)(nil),        // 126: petal.meta.ReplaceBrick
-	(*BrickResponds)(nil),       // 127: petal.meta.BrickResponds
-	(*Gap)(nil),                 // 128: petal.meta.Gap
-	(*AcceptLoss)(nil),          // 129: petal.meta.AcceptLoss
-	(*SealsRestored)(nil),       // 130: petal.meta.SealsRestored
-	(*KeptCopies)(nil),          // 131: petal.meta.KeptCopies
-	(*KeptCopy)(nil),            // 132: petal.meta.KeptCopy
-	(*Salvage)(nil),             // 133: petal.meta.Salvage
-	(*UpdateKept)(nil),          // 134: petal.meta.UpdateKept
-	(*LostBlocks)(nil),          // 135: petal.meta.LostBlocks
-	(*LostPart)(nil),            // 136: petal.meta.LostPart
-	(*OverwrittenGap)(nil),      // 137: petal.meta.OverwrittenGap
-	(*Reopen)(nil),              // 138: petal.meta.Reopen
-	(*Reconfigure)(nil),         // 139: petal.meta.Reconfigure
-	(*LinkChange)(nil),          // 140: petal.meta.LinkChange
-	(*Fence)(nil),               // 141: petal.meta.Fence
-	(*FenceConfirm)(nil),        // 142: petal.meta.FenceConfirm
-	(*Rejoined)(nil),            // 143: petal.meta.Rejoined
-	(*Diverged)(nil),            // 144: petal.meta.Diverged
-	(*Filled)(nil),              // 145: petal.meta.Filled
-	(*AddMember)(nil),           // 146: petal.meta.AddMember
-	(*DropMember)(nil),          // 147: petal.meta.DropMember
-	(*MoveShards)(nil),          // 148: petal.meta.MoveShards
-	(*ShardsChecked)(nil),       // 149: petal.meta.ShardsChecked
-	(*Freeze)(nil),              // 150: petal.meta.Freeze
-	(*SetScrub)(nil),            // 151: petal.meta.SetScrub
-	(*Scrubbed)(nil),            // 152: petal.meta.Scrubbed
-	(*ScrubFinding)(nil),        // 153: petal.meta.ScrubFinding
-	(*Drain)(nil),               // 154: petal.meta.Drain
-	(*Maintain)(nil),            // 155: petal.meta.Maintain
-	(*Rebalance)(nil),           // 156: petal.meta.Rebalance
-	(*ForceLink)(nil),           // 157: petal.meta.ForceLink
-	(*BumpVVer)(nil),            // 158: petal.meta.BumpVVer
-	(*CompleteBarrier)(nil),     // 159: petal.meta.CompleteBarrier
-	(*BarrierAnswer)(nil),       // 160: petal.meta.BarrierAnswer
-	(*CreateToken)(nil),         // 161: petal.meta.CreateToken
-	(*DeleteToken)(nil),         // 162: petal.meta.DeleteToken
-	(*RemoveAccess)(nil),        // 163: petal.meta.RemoveAccess
-	(*ChangeAccess)(nil),        // 164: petal.meta.ChangeAccess
-	(*NoteArrival)(nil),         // 165: petal.meta.NoteArrival
-	(*SetCA)(nil),               // 166: petal.meta.SetCA
-	(*UpdateNode)(nil),          // 167: petal.meta.UpdateNode
-	(*SetTimeScale)(nil),        // 168: petal.meta.SetTimeScale
-	(*Classes)(nil),             // 169: petal.meta.Classes
-	(*SetBrickClass)(nil),       // 170: petal.meta.SetBrickClass
-	(*RenameClass)(nil),         // 171: petal.meta.RenameClass
-	(*SetDefaultClass)(nil),     // 172: petal.meta.SetDefaultClass
-	(*RequireEncryption)(nil),   // 173: petal.meta.RequireEncryption
-	(*AdvanceTimeScale)(nil),    // 174: petal.meta.AdvanceTimeScale
-	(*Hosts)(nil),               // 175: petal.meta.Hosts
-	(*BrickFailed)(nil),         // 176: petal.meta.BrickFailed
-	(*BrickSpace)(nil),          // 177: petal.meta.BrickSpace
-	(*Note)(nil),                // 178: petal.meta.Note
-	(*CreateDisk)(nil),          // 179: petal.meta.CreateDisk
-	(*StepCopy)(nil),            // 180: petal.meta.StepCopy
-	(*AdvanceConversion)(nil),   // 181: petal.meta.AdvanceConversion
-	(*CopyVerified)(nil),        // 182: petal.meta.CopyVerified
-	(*ReleaseHold)(nil),         // 183: petal.meta.ReleaseHold
-	(*Cut)(nil),                 // 184: petal.meta.Cut
-	(*CutDisk)(nil),             // 185: petal.meta.CutDisk
-	(*GMapVersions)(nil),        // 186: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),      // 187: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil),   // 188: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),      // 189: petal.meta.NoteReplicated
-	(*MergeEpoch)(nil),          // 190: petal.meta.MergeEpoch
-	(*DeleteSnapshot)(nil),      // 191: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),          // 192: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),          // 193: petal.meta.DeleteDisk
-	(*Trash)(nil),               // 194: petal.meta.Trash
-	(*TrashEntry)(nil),          // 195: petal.meta.TrashEntry
-	(*SetTrash)(nil),            // 196: petal.meta.SetTrash
-	(*ShortenTrash)(nil),        // 197: petal.meta.ShortenTrash
-	(*RestoreTrash)(nil),        // 198: petal.meta.RestoreTrash
-	(*EmptyTrash)(nil),          // 199: petal.meta.EmptyTrash
-	(*FamilyFreed)(nil),         // 200: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),        // 201: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),        // 202: petal.meta.DeleteTarget
-	(*MapLun)(nil),              // 203: petal.meta.MapLun
-	(*UnmapLun)(nil),            // 204: petal.meta.UnmapLun
-	(*SetAcl)(nil),              // 205: petal.meta.SetAcl
-	(*SetChap)(nil),             // 206: petal.meta.SetChap
-	(*SwapReservation)(nil),     // 207: petal.meta.SwapReservation
-	(*Message)(nil),             // 208: petal.meta.Message
-	(*Forgot)(nil),              // 209: petal.meta.Forgot
-	(*Renew)(nil),               // 210: petal.meta.Renew
-	(*Observed)(nil),            // 211: petal.meta.Observed
-	(*Finding)(nil),             // 212: petal.meta.Finding
-	(*Grant)(nil),               // 213: petal.meta.Grant
-	(*Propose)(nil),             // 214: petal.meta.Propose
-	(*Refused)(nil),             // 215: petal.meta.Refused
-	(*Piece)(nil),               // 216: petal.meta.Piece
-	(*PieceAck)(nil),            // 217: petal.meta.PieceAck
-	(*Complaint)(nil),           // 218: petal.meta.Complaint
-	(*Release)(nil),             // 219: petal.meta.Release
-	(*Death)(nil),               // 220: petal.meta.Death
-	(*ChangeHost_Gift)(nil),     // 221: petal.meta.ChangeHost.Gift
-	(*LimitTarget_Texts)(nil),   // 222: petal.meta.LimitTarget.Texts
-	(*LimitTarget_Numbers)(nil), // 223: petal.meta.LimitTarget.Numbers
+	(*FormerPlan)(nil),          // 68: petal.meta.FormerPlan
+	(*Replicated)(nil),          // 69: petal.meta.Replicated
+	(*BackupStore)(nil),         // 70: petal.meta.BackupStore
+	(*SetBackupStore)(nil),      // 71: petal.meta.SetBackupStore
+	(*BackupProof)(nil),         // 72: petal.meta.BackupProof
+	(*BackupDamage)(nil),        // 73: petal.meta.BackupDamage
+	(*NoteProof)(nil),           // 74: petal.meta.NoteProof
+	(*RemoveBackupStore)(nil),   // 75: petal.meta.RemoveBackupStore
+	(*BackupPlan)(nil),          // 76: petal.meta.BackupPlan
+	(*BackupResult)(nil),        // 77: petal.meta.BackupResult
+	(*RemoveBackupPlan)(nil),    // 78: petal.meta.RemoveBackupPlan
+	(*NoteBackup)(nil),          // 79: petal.meta.NoteBackup
+	(*Policy)(nil),              // 80: petal.meta.Policy
+	(*SetPolicy)(nil),           // 81: petal.meta.SetPolicy
+	(*RemovePolicy)(nil),        // 82: petal.meta.RemovePolicy
+	(*ReleaseDisks)(nil),        // 83: petal.meta.ReleaseDisks
+	(*BackupsDeleted)(nil),      // 84: petal.meta.BackupsDeleted
+	(*PendingPolicy)(nil),       // 85: petal.meta.PendingPolicy
+	(*PolicyMember)(nil),        // 86: petal.meta.PolicyMember
+	(*ExpiringBackups)(nil),     // 87: petal.meta.ExpiringBackups
+	(*Hold)(nil),                // 88: petal.meta.Hold
+	(*Disk)(nil),                // 89: petal.meta.Disk
+	(*Limits)(nil),              // 90: petal.meta.Limits
+	(*Restore)(nil),             // 91: petal.meta.Restore
+	(*RestoreStatus)(nil),       // 92: petal.meta.RestoreStatus
+	(*NoteRestore)(nil),         // 93: petal.meta.NoteRestore
+	(*CancelRestore)(nil),       // 94: petal.meta.CancelRestore
+	(*DiskCopy)(nil),            // 95: petal.meta.DiskCopy
+	(*Conversion)(nil),          // 96: petal.meta.Conversion
+	(*Lun)(nil),                 // 97: petal.meta.Lun
+	(*Chap)(nil),                // 98: petal.meta.Chap
+	(*Target)(nil),              // 99: petal.meta.Target
+	(*InitiatorGroup)(nil),      // 100: petal.meta.InitiatorGroup
+	(*ChangeHost)(nil),          // 101: petal.meta.ChangeHost
+	(*ChapUser)(nil),            // 102: petal.meta.ChapUser
+	(*ChangeGroup)(nil),         // 103: petal.meta.ChangeGroup
+	(*LimitTarget)(nil),         // 104: petal.meta.LimitTarget
+	(*MaskLun)(nil),             // 105: petal.meta.MaskLun
+	(*SetChapUser)(nil),         // 106: petal.meta.SetChapUser
+	(*RenameTarget)(nil),        // 107: petal.meta.RenameTarget
+	(*Reencrypt)(nil),           // 108: petal.meta.Reencrypt
+	(*Reencrypted)(nil),         // 109: petal.meta.Reencrypted
+	(*Reservation)(nil),         // 110: petal.meta.Reservation
+	(*Retired)(nil),             // 111: petal.meta.Retired
+	(*Command)(nil),             // 112: petal.meta.Command
+	(*BoundName)(nil),           // 113: petal.meta.BoundName
+	(*Init)(nil),                // 114: petal.meta.Init
+	(*Start)(nil),               // 115: petal.meta.Start
+	(*SeenLink)(nil),            // 116: petal.meta.SeenLink
+	(*Join)(nil),                // 117: petal.meta.Join
+	(*ReplaceNode)(nil),         // 118: petal.meta.ReplaceNode
+	(*FoundBrick)(nil),          // 119: petal.meta.FoundBrick
+	(*Leave)(nil),               // 120: petal.meta.Leave
+	(*Confirm)(nil),             // 121: petal.meta.Confirm
+	(*OpenBrick)(nil),           // 122: petal.meta.OpenBrick
+	(*BrickSequences)(nil),      // 123: petal.meta.BrickSequences
+	(*BrickSequence)(nil),       // 124: petal.meta.BrickSequence
+	(*DrainBrick)(nil),          // 125: petal.meta.DrainBrick
+	(*RemoveBrick)(nil),         // 126: petal.meta.RemoveBrick
+	(*ReplaceBrick)(nil),        // 127: petal.meta.ReplaceBrick
+	(*BrickResponds)(nil),       // 128: petal.meta.BrickResponds
+	(*Gap)(nil),                 // 129: petal.meta.Gap
+	(*AcceptLoss)(nil),          // 130: petal.meta.AcceptLoss
+	(*SealsRestored)(nil),       // 131: petal.meta.SealsRestored
+	(*KeptCopies)(nil),          // 132: petal.meta.KeptCopies
+	(*KeptCopy)(nil),            // 133: petal.meta.KeptCopy
+	(*Salvage)(nil),             // 134: petal.meta.Salvage
+	(*UpdateKept)(nil),          // 135: petal.meta.UpdateKept
+	(*LostBlocks)(nil),          // 136: petal.meta.LostBlocks
+	(*LostPart)(nil),            // 137: petal.meta.LostPart
+	(*OverwrittenGap)(nil),      // 138: petal.meta.OverwrittenGap
+	(*Reopen)(nil),              // 139: petal.meta.Reopen
+	(*Reconfigure)(nil),         // 140: petal.meta.Reconfigure
+	(*LinkChange)(nil),          // 141: petal.meta.LinkChange
+	(*Fence)(nil),               // 142: petal.meta.Fence
+	(*FenceConfirm)(nil),        // 143: petal.meta.FenceConfirm
+	(*Rejoined)(nil),            // 144: petal.meta.Rejoined
+	(*Diverged)(nil),            // 145: petal.meta.Diverged
+	(*Filled)(nil),              // 146: petal.meta.Filled
+	(*AddMember)(nil),           // 147: petal.meta.AddMember
+	(*DropMember)(nil),          // 148: petal.meta.DropMember
+	(*MoveShards)(nil),          // 149: petal.meta.MoveShards
+	(*ShardsChecked)(nil),       // 150: petal.meta.ShardsChecked
+	(*Freeze)(nil),              // 151: petal.meta.Freeze
+	(*SetScrub)(nil),            // 152: petal.meta.SetScrub
+	(*Scrubbed)(nil),            // 153: petal.meta.Scrubbed
+	(*ScrubFinding)(nil),        // 154: petal.meta.ScrubFinding
+	(*Drain)(nil),               // 155: petal.meta.Drain
+	(*Maintain)(nil),            // 156: petal.meta.Maintain
+	(*Rebalance)(nil),           // 157: petal.meta.Rebalance
+	(*ForceLink)(nil),           // 158: petal.meta.ForceLink
+	(*BumpVVer)(nil),            // 159: petal.meta.BumpVVer
+	(*CompleteBarrier)(nil),     // 160: petal.meta.CompleteBarrier
+	(*BarrierAnswer)(nil),       // 161: petal.meta.BarrierAnswer
+	(*CreateToken)(nil),         // 162: petal.meta.CreateToken
+	(*DeleteToken)(nil),         // 163: petal.meta.DeleteToken
+	(*RemoveAccess)(nil),        // 164: petal.meta.RemoveAccess
+	(*ChangeAccess)(nil),        // 165: petal.meta.ChangeAccess
+	(*NoteArrival)(nil),         // 166: petal.meta.NoteArrival
+	(*SetCA)(nil),               // 167: petal.meta.SetCA
+	(*UpdateNode)(nil),          // 168: petal.meta.UpdateNode
+	(*SetTimeScale)(nil),        // 169: petal.meta.SetTimeScale
+	(*Classes)(nil),             // 170: petal.meta.Classes
+	(*SetBrickClass)(nil),       // 171: petal.meta.SetBrickClass
+	(*RenameClass)(nil),         // 172: petal.meta.RenameClass
+	(*SetDefaultClass)(nil),     // 173: petal.meta.SetDefaultClass
+	(*RequireEncryption)(nil),   // 174: petal.meta.RequireEncryption
+	(*AdvanceTimeScale)(nil),    // 175: petal.meta.AdvanceTimeScale
+	(*Hosts)(nil),               // 176: petal.meta.Hosts
+	(*BrickFailed)(nil),         // 177: petal.meta.BrickFailed
+	(*BrickSpace)(nil),          // 178: petal.meta.BrickSpace
+	(*Note)(nil),                // 179: petal.meta.Note
+	(*CreateDisk)(nil),          // 180: petal.meta.CreateDisk
+	(*StepCopy)(nil),            // 181: petal.meta.StepCopy
+	(*AdvanceConversion)(nil),   // 182: petal.meta.AdvanceConversion
+	(*CopyVerified)(nil),        // 183: petal.meta.CopyVerified
+	(*ReleaseHold)(nil),         // 184: petal.meta.ReleaseHold
+	(*Cut)(nil),                 // 185: petal.meta.Cut
+	(*CutDisk)(nil),             // 186: petal.meta.CutDisk
+	(*GMapVersions)(nil),        // 187: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),      // 188: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil),   // 189: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),      // 190: petal.meta.NoteReplicated
+	(*MergeEpoch)(nil),          // 191: petal.meta.MergeEpoch
+	(*DeleteSnapshot)(nil),      // 192: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),          // 193: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),          // 194: petal.meta.DeleteDisk
+	(*Trash)(nil),               // 195: petal.meta.Trash
+	(*TrashEntry)(nil),          // 196: petal.meta.TrashEntry
+	(*SetTrash)(nil),            // 197: petal.meta.SetTrash
+	(*ShortenTrash)(nil),        // 198: petal.meta.ShortenTrash
+	(*RestoreTrash)(nil),        // 199: petal.meta.RestoreTrash
+	(*EmptyTrash)(nil),          // 200: petal.meta.EmptyTrash
+	(*FamilyFreed)(nil),         // 201: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),        // 202: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),        // 203: petal.meta.DeleteTarget
+	(*MapLun)(nil),              // 204: petal.meta.MapLun
+	(*UnmapLun)(nil),            // 205: petal.meta.UnmapLun
+	(*SetAcl)(nil),              // 206: petal.meta.SetAcl
+	(*SetChap)(nil),             // 207: petal.meta.SetChap
+	(*SwapReservation)(nil),     // 208: petal.meta.SwapReservation
+	(*Message)(nil),             // 209: petal.meta.Message
+	(*Forgot)(nil),              // 210: petal.meta.Forgot
+	(*Renew)(nil),               // 211: petal.meta.Renew
+	(*Observed)(nil),            // 212: petal.meta.Observed
+	(*Finding)(nil),             // 213: petal.meta.Finding
+	(*Grant)(nil),               // 214: petal.meta.Grant
+	(*Propose)(nil),             // 215: petal.meta.Propose
+	(*Refused)(nil),             // 216: petal.meta.Refused
+	(*Piece)(nil),               // 217: petal.meta.Piece
+	(*PieceAck)(nil),            // 218: petal.meta.PieceAck
+	(*Complaint)(nil),           // 219: petal.meta.Complaint
+	(*Release)(nil),             // 220: petal.meta.Release
+	(*Death)(nil),               // 221: petal.meta.Death
+	(*ChangeHost_Gift)(nil),     // 222: petal.meta.ChangeHost.Gift
+	(*LimitTarget_Texts)(nil),   // 223: petal.meta.LimitTarget.Texts
+	(*LimitTarget_Numbers)(nil), // 224: petal.meta.LimitTarget.Numbers
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	9,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
 	10,  // 1: petal.meta.Record.entries:type_name -> petal.meta.LogEntry
 	11,  // 2: petal.meta.Record.snapshot:type_name -> petal.meta.Mark
-	111, // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
+	112, // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
 	14,  // 4: petal.meta.Snapshot.state:type_name -> petal.meta.State
 	39,  // 5: petal.meta.State.nodes:type_name -> petal.meta.Node
 	51,  // 6: petal.meta.State.gmaps:type_name -> petal.meta.GMap
 	52,  // 7: petal.meta.State.families:type_name -> petal.meta.Family
-	88,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
-	98,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
-	97,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
-	109, // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
-	110, // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
+	89,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
+	99,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
+	98,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
+	110, // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
+	111, // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
 	41,  // 13: petal.meta.State.links:type_name -> petal.meta.Link
 	37,  // 14: petal.meta.State.conf:type_name -> petal.meta.Conf
 	38,  // 15: petal.meta.State.sessions:type_name -> petal.meta.Session
@@ -22089,289 +22184,293 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	35,  // 18: petal.meta.State.trust:type_name -> petal.meta.Trust
 	33,  // 19: petal.meta.State.recovered:type_name -> petal.meta.Recovered
 	34,  // 20: petal.meta.State.former:type_name -> petal.meta.Former
-	110, // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
+	111, // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
 	48,  // 22: petal.meta.State.access:type_name -> petal.meta.Access
-	99,  // 23: petal.meta.State.initiator_groups:type_name -> petal.meta.InitiatorGroup
+	100, // 23: petal.meta.State.initiator_groups:type_name -> petal.meta.InitiatorGroup
 	56,  // 24: petal.meta.State.snapshots:type_name -> petal.meta.DiskSnapshot
-	87,  // 25: petal.meta.State.holds:type_name -> petal.meta.Hold
-	57,  // 26: petal.meta.State.schedules:type_name -> petal.meta.Schedule
-	58,  // 27: petal.meta.State.clock:type_name -> petal.meta.Clock
-	63,  // 28: petal.meta.State.pending_schedules:type_name -> petal.meta.PendingSchedule
-	64,  // 29: petal.meta.State.auto_locks:type_name -> petal.meta.AutoLock
-	67,  // 30: petal.meta.State.replications:type_name -> petal.meta.Replication
-	69,  // 31: petal.meta.State.backup_stores:type_name -> petal.meta.BackupStore
-	75,  // 32: petal.meta.State.backup_plans:type_name -> petal.meta.BackupPlan
-	71,  // 33: petal.meta.State.backup_proofs:type_name -> petal.meta.BackupProof
-	79,  // 34: petal.meta.State.policies:type_name -> petal.meta.Policy
-	84,  // 35: petal.meta.State.pending_policies:type_name -> petal.meta.PendingPolicy
-	85,  // 36: petal.meta.State.policy_members:type_name -> petal.meta.PolicyMember
-	86,  // 37: petal.meta.State.expiring_backups:type_name -> petal.meta.ExpiringBackups
-	90,  // 38: petal.meta.State.restores:type_name -> petal.meta.Restore
-	43,  // 39: petal.meta.State.shards:type_name -> petal.meta.Shards
-	45,  // 40: petal.meta.State.scrub:type_name -> petal.meta.Scrub
-	152, // 41: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
-	15,  // 42: petal.meta.State.deliveries:type_name -> petal.meta.Delivery
-	19,  // 43: petal.meta.State.people:type_name -> petal.meta.People
-	16,  // 44: petal.meta.State.destinations:type_name -> petal.meta.Destination
-	29,  // 45: petal.meta.State.troubles:type_name -> petal.meta.Trouble
-	194, // 46: petal.meta.State.trash:type_name -> petal.meta.Trash
-	30,  // 47: petal.meta.State.guards:type_name -> petal.meta.Guard
-	135, // 48: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
-	131, // 49: petal.meta.State.kept:type_name -> petal.meta.KeptCopies
-	20,  // 50: petal.meta.People.users:type_name -> petal.meta.User
-	21,  // 51: petal.meta.People.links:type_name -> petal.meta.LoginLink
-	22,  // 52: petal.meta.People.provider:type_name -> petal.meta.OpenID
-	22,  // 53: petal.meta.SetOpenID.provider:type_name -> petal.meta.OpenID
-	50,  // 54: petal.meta.Trouble.about:type_name -> petal.meta.About
-	98,  // 55: petal.meta.Guard.target:type_name -> petal.meta.Target
-	99,  // 56: petal.meta.RecreateRules.group:type_name -> petal.meta.InitiatorGroup
-	30,  // 57: petal.meta.RecreateRules.target:type_name -> petal.meta.Guard
-	36,  // 58: petal.meta.Trust.keys:type_name -> petal.meta.NodeKey
-	0,   // 59: petal.meta.Node.kind:type_name -> petal.meta.NodeKind
-	40,  // 60: petal.meta.Node.further:type_name -> petal.meta.Brick
-	42,  // 61: petal.meta.Link.members:type_name -> petal.meta.LinkMember
-	44,  // 62: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
-	42,  // 63: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
-	42,  // 64: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
-	46,  // 65: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
-	50,  // 66: petal.meta.Event.about:type_name -> petal.meta.About
-	169, // 67: petal.meta.GMap.classes:type_name -> petal.meta.Classes
-	53,  // 68: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
-	54,  // 69: petal.meta.Epoch.references:type_name -> petal.meta.Reference
-	54,  // 70: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
-	59,  // 71: petal.meta.DiskSnapshot.lock:type_name -> petal.meta.Deadline
-	128, // 72: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
-	59,  // 73: petal.meta.DiskSnapshot.expires:type_name -> petal.meta.Deadline
-	57,  // 74: petal.meta.PendingSchedule.to:type_name -> petal.meta.Schedule
-	59,  // 75: petal.meta.PendingSchedule.due:type_name -> petal.meta.Deadline
-	59,  // 76: petal.meta.AutoLock.due:type_name -> petal.meta.Deadline
-	59,  // 77: petal.meta.AutoLock.alarm_until:type_name -> petal.meta.Deadline
-	68,  // 78: petal.meta.Replication.now:type_name -> petal.meta.Replicated
-	59,  // 79: petal.meta.Replication.next_from:type_name -> petal.meta.Deadline
-	69,  // 80: petal.meta.SetBackupStore.store:type_name -> petal.meta.BackupStore
-	72,  // 81: petal.meta.BackupProof.damage:type_name -> petal.meta.BackupDamage
-	71,  // 82: petal.meta.NoteProof.proof:type_name -> petal.meta.BackupProof
-	1,   // 83: petal.meta.BackupPlan.expiry:type_name -> petal.meta.ExpiryRule
-	68,  // 84: petal.meta.BackupPlan.now:type_name -> petal.meta.Replicated
-	76,  // 85: petal.meta.BackupPlan.last:type_name -> petal.meta.BackupResult
-	59,  // 86: petal.meta.BackupPlan.expiry_paused:type_name -> petal.meta.Deadline
-	68,  // 87: petal.meta.NoteBackup.now:type_name -> petal.meta.Replicated
-	76,  // 88: petal.meta.NoteBackup.result:type_name -> petal.meta.BackupResult
-	57,  // 89: petal.meta.Policy.snapshots:type_name -> petal.meta.Schedule
-	79,  // 90: petal.meta.SetPolicy.policy:type_name -> petal.meta.Policy
-	79,  // 91: petal.meta.PendingPolicy.to:type_name -> petal.meta.Policy
-	59,  // 92: petal.meta.PendingPolicy.due:type_name -> petal.meta.Deadline
-	59,  // 93: petal.meta.PolicyMember.paused:type_name -> petal.meta.Deadline
-	59,  // 94: petal.meta.ExpiringBackups.due:type_name -> petal.meta.Deadline
-	94,  // 95: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
-	89,  // 96: petal.meta.Disk.limits:type_name -> petal.meta.Limits
-	195, // 97: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
-	128, // 98: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
-	89,  // 99: petal.meta.Restore.limits:type_name -> petal.meta.Limits
-	91,  // 100: petal.meta.Restore.status:type_name -> petal.meta.RestoreStatus
-	2,   // 101: petal.meta.RestoreStatus.phase:type_name -> petal.meta.RestorePhase
-	91,  // 102: petal.meta.NoteRestore.status:type_name -> petal.meta.RestoreStatus
-	95,  // 103: petal.meta.DiskCopy.conversion:type_name -> petal.meta.Conversion
-	96,  // 104: petal.meta.Target.luns:type_name -> petal.meta.Lun
-	97,  // 105: petal.meta.Target.chap:type_name -> petal.meta.Chap
-	101, // 106: petal.meta.Target.users:type_name -> petal.meta.ChapUser
-	221, // 107: petal.meta.ChangeHost.give:type_name -> petal.meta.ChangeHost.Gift
-	97,  // 108: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
-	222, // 109: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	223, // 110: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
-	223, // 111: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
-	101, // 112: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
-	108, // 113: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
-	108, // 114: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
-	113, // 115: petal.meta.Command.init:type_name -> petal.meta.Init
-	114, // 116: petal.meta.Command.start:type_name -> petal.meta.Start
-	179, // 117: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	192, // 118: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	193, // 119: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	200, // 120: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	201, // 121: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	202, // 122: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	203, // 123: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	204, // 124: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	205, // 125: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	206, // 126: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	207, // 127: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
-	116, // 128: petal.meta.Command.join:type_name -> petal.meta.Join
-	119, // 129: petal.meta.Command.leave:type_name -> petal.meta.Leave
-	120, // 130: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
-	138, // 131: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
-	139, // 132: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
-	141, // 133: petal.meta.Command.fence:type_name -> petal.meta.Fence
-	142, // 134: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
-	143, // 135: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
-	145, // 136: petal.meta.Command.filled:type_name -> petal.meta.Filled
-	144, // 137: petal.meta.Command.diverged:type_name -> petal.meta.Diverged
-	157, // 138: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
-	158, // 139: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
-	159, // 140: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
-	161, // 141: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
-	162, // 142: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
-	166, // 143: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
-	167, // 144: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
-	178, // 145: petal.meta.Command.note:type_name -> petal.meta.Note
-	176, // 146: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	177, // 147: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
-	146, // 148: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
-	147, // 149: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
-	154, // 150: petal.meta.Command.drain:type_name -> petal.meta.Drain
-	156, // 151: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
-	155, // 152: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
-	121, // 153: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
-	124, // 154: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
-	125, // 155: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
-	126, // 156: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
-	127, // 157: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
-	122, // 158: petal.meta.Command.brick_sequences:type_name -> petal.meta.BrickSequences
-	48,  // 159: petal.meta.Command.create_access:type_name -> petal.meta.Access
-	163, // 160: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
-	164, // 161: petal.meta.Command.change_access:type_name -> petal.meta.ChangeAccess
-	165, // 162: petal.meta.Command.note_arrival:type_name -> petal.meta.NoteArrival
-	87,  // 163: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	183, // 164: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	184, // 165: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	191, // 166: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	190, // 167: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
-	55,  // 168: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
-	57,  // 169: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	187, // 170: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
-	60,  // 171: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
-	61,  // 172: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
-	62,  // 173: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
-	65,  // 174: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
-	66,  // 175: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
-	67,  // 176: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	188, // 177: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	189, // 178: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
-	70,  // 179: petal.meta.Command.set_backup_store:type_name -> petal.meta.SetBackupStore
-	74,  // 180: petal.meta.Command.remove_backup_store:type_name -> petal.meta.RemoveBackupStore
-	75,  // 181: petal.meta.Command.set_backup_plan:type_name -> petal.meta.BackupPlan
-	77,  // 182: petal.meta.Command.remove_backup_plan:type_name -> petal.meta.RemoveBackupPlan
-	78,  // 183: petal.meta.Command.note_backup:type_name -> petal.meta.NoteBackup
-	73,  // 184: petal.meta.Command.note_proof:type_name -> petal.meta.NoteProof
-	80,  // 185: petal.meta.Command.set_policy:type_name -> petal.meta.SetPolicy
-	81,  // 186: petal.meta.Command.remove_policy:type_name -> petal.meta.RemovePolicy
-	82,  // 187: petal.meta.Command.release_disks:type_name -> petal.meta.ReleaseDisks
-	83,  // 188: petal.meta.Command.backups_deleted:type_name -> petal.meta.BackupsDeleted
-	180, // 189: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
-	148, // 190: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
-	149, // 191: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
-	150, // 192: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
-	151, // 193: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
-	152, // 194: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
-	102, // 195: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
-	103, // 196: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
-	104, // 197: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
-	105, // 198: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
-	106, // 199: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
-	107, // 200: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
-	100, // 201: petal.meta.Command.change_host:type_name -> petal.meta.ChangeHost
-	15,  // 202: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
-	129, // 203: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
-	135, // 204: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
-	130, // 205: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
-	29,  // 206: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
-	30,  // 207: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
-	173, // 208: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
-	170, // 209: petal.meta.Command.set_brick_class:type_name -> petal.meta.SetBrickClass
-	171, // 210: petal.meta.Command.rename_class:type_name -> petal.meta.RenameClass
-	172, // 211: petal.meta.Command.set_default_class:type_name -> petal.meta.SetDefaultClass
-	133, // 212: petal.meta.Command.salvage:type_name -> petal.meta.Salvage
-	134, // 213: petal.meta.Command.update_kept:type_name -> petal.meta.UpdateKept
-	168, // 214: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
-	174, // 215: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
-	23,  // 216: petal.meta.Command.add_user:type_name -> petal.meta.AddUser
-	24,  // 217: petal.meta.Command.change_user:type_name -> petal.meta.ChangeUser
-	25,  // 218: petal.meta.Command.remove_user:type_name -> petal.meta.RemoveUser
-	26,  // 219: petal.meta.Command.create_login_link:type_name -> petal.meta.CreateLoginLink
-	27,  // 220: petal.meta.Command.use_login_link:type_name -> petal.meta.UseLoginLink
-	28,  // 221: petal.meta.Command.set_open_id:type_name -> petal.meta.SetOpenID
-	17,  // 222: petal.meta.Command.set_destination:type_name -> petal.meta.SetDestination
-	18,  // 223: petal.meta.Command.drop_destination:type_name -> petal.meta.DropDestination
-	90,  // 224: petal.meta.Command.start_restore:type_name -> petal.meta.Restore
-	92,  // 225: petal.meta.Command.note_restore:type_name -> petal.meta.NoteRestore
-	93,  // 226: petal.meta.Command.cancel_restore:type_name -> petal.meta.CancelRestore
-	196, // 227: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
-	197, // 228: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
-	198, // 229: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
-	31,  // 230: petal.meta.Command.recreate_rules:type_name -> petal.meta.RecreateRules
-	199, // 231: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
-	32,  // 232: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
-	117, // 233: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
-	181, // 234: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
-	182, // 235: petal.meta.Command.copy_verified:type_name -> petal.meta.CopyVerified
-	112, // 236: petal.meta.Command.names:type_name -> petal.meta.BoundName
-	0,   // 237: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
-	115, // 238: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 239: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
-	116, // 240: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
-	118, // 241: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
-	115, // 242: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	123, // 243: petal.meta.BrickSequences.bricks:type_name -> petal.meta.BrickSequence
-	42,  // 244: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
-	132, // 245: petal.meta.KeptCopies.copies:type_name -> petal.meta.KeptCopy
-	133, // 246: petal.meta.KeptCopy.salvages:type_name -> petal.meta.Salvage
-	134, // 247: petal.meta.UpdateKept.more:type_name -> petal.meta.UpdateKept
-	136, // 248: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
-	137, // 249: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
-	138, // 250: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	140, // 251: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	141, // 252: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	142, // 253: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	143, // 254: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	144, // 255: petal.meta.Diverged.more:type_name -> petal.meta.Diverged
-	145, // 256: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	146, // 257: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	147, // 258: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	42,  // 259: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	148, // 260: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	46,  // 261: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	153, // 262: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
-	3,   // 263: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	160, // 264: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	36,  // 265: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
-	175, // 266: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
-	115, // 267: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	50,  // 268: petal.meta.Note.about:type_name -> petal.meta.About
-	5,   // 269: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	30,  // 270: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
-	169, // 271: petal.meta.CreateDisk.classes:type_name -> petal.meta.Classes
-	185, // 272: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	186, // 273: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	4,   // 274: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	6,   // 275: petal.meta.CutDisk.trash:type_name -> petal.meta.TrashRule
-	68,  // 276: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	89,  // 277: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	6,   // 278: petal.meta.DeleteDisk.trash:type_name -> petal.meta.TrashRule
-	59,  // 279: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
-	59,  // 280: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
-	7,   // 281: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
-	5,   // 282: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	30,  // 283: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
-	97,  // 284: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	210, // 285: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	213, // 286: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	214, // 287: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	215, // 288: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	216, // 289: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	217, // 290: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	218, // 291: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	219, // 292: petal.meta.Message.release:type_name -> petal.meta.Release
-	220, // 293: petal.meta.Message.death:type_name -> petal.meta.Death
-	209, // 294: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	211, // 295: petal.meta.Renew.observed:type_name -> petal.meta.Observed
-	212, // 296: petal.meta.Observed.findings:type_name -> petal.meta.Finding
-	97,  // 297: petal.meta.ChangeHost.Gift.chap:type_name -> petal.meta.Chap
-	5,   // 298: petal.meta.ChangeHost.Gift.lun_rule:type_name -> petal.meta.LunRule
-	299, // [299:299] is the sub-list for method output_type
-	299, // [299:299] is the sub-list for method input_type
-	299, // [299:299] is the sub-list for extension type_name
-	299, // [299:299] is the sub-list for extension extendee
-	0,   // [0:299] is the sub-list for field type_name
+	88,  // 25: petal.meta.State.holds:type_name -> petal.meta.Hold
+	68,  // 26: petal.meta.State.former_plans:type_name -> petal.meta.FormerPlan
+	57,  // 27: petal.meta.State.schedules:type_name -> petal.meta.Schedule
+	58,  // 28: petal.meta.State.clock:type_name -> petal.meta.Clock
+	63,  // 29: petal.meta.State.pending_schedules:type_name -> petal.meta.PendingSchedule
+	64,  // 30: petal.meta.State.auto_locks:type_name -> petal.meta.AutoLock
+	67,  // 31: petal.meta.State.replications:type_name -> petal.meta.Replication
+	70,  // 32: petal.meta.State.backup_stores:type_name -> petal.meta.BackupStore
+	76,  // 33: petal.meta.State.backup_plans:type_name -> petal.meta.BackupPlan
+	72,  // 34: petal.meta.State.backup_proofs:type_name -> petal.meta.BackupProof
+	80,  // 35: petal.meta.State.policies:type_name -> petal.meta.Policy
+	85,  // 36: petal.meta.State.pending_policies:type_name -> petal.meta.PendingPolicy
+	86,  // 37: petal.meta.State.policy_members:type_name -> petal.meta.PolicyMember
+	87,  // 38: petal.meta.State.expiring_backups:type_name -> petal.meta.ExpiringBackups
+	91,  // 39: petal.meta.State.restores:type_name -> petal.meta.Restore
+	43,  // 40: petal.meta.State.shards:type_name -> petal.meta.Shards
+	45,  // 41: petal.meta.State.scrub:type_name -> petal.meta.Scrub
+	153, // 42: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
+	15,  // 43: petal.meta.State.deliveries:type_name -> petal.meta.Delivery
+	19,  // 44: petal.meta.State.people:type_name -> petal.meta.People
+	16,  // 45: petal.meta.State.destinations:type_name -> petal.meta.Destination
+	29,  // 46: petal.meta.State.troubles:type_name -> petal.meta.Trouble
+	195, // 47: petal.meta.State.trash:type_name -> petal.meta.Trash
+	30,  // 48: petal.meta.State.guards:type_name -> petal.meta.Guard
+	136, // 49: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
+	132, // 50: petal.meta.State.kept:type_name -> petal.meta.KeptCopies
+	20,  // 51: petal.meta.People.users:type_name -> petal.meta.User
+	21,  // 52: petal.meta.People.links:type_name -> petal.meta.LoginLink
+	22,  // 53: petal.meta.People.provider:type_name -> petal.meta.OpenID
+	22,  // 54: petal.meta.SetOpenID.provider:type_name -> petal.meta.OpenID
+	50,  // 55: petal.meta.Trouble.about:type_name -> petal.meta.About
+	99,  // 56: petal.meta.Guard.target:type_name -> petal.meta.Target
+	100, // 57: petal.meta.RecreateRules.group:type_name -> petal.meta.InitiatorGroup
+	30,  // 58: petal.meta.RecreateRules.target:type_name -> petal.meta.Guard
+	36,  // 59: petal.meta.Trust.keys:type_name -> petal.meta.NodeKey
+	0,   // 60: petal.meta.Node.kind:type_name -> petal.meta.NodeKind
+	40,  // 61: petal.meta.Node.further:type_name -> petal.meta.Brick
+	42,  // 62: petal.meta.Link.members:type_name -> petal.meta.LinkMember
+	44,  // 63: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
+	42,  // 64: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
+	42,  // 65: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
+	46,  // 66: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
+	50,  // 67: petal.meta.Event.about:type_name -> petal.meta.About
+	170, // 68: petal.meta.GMap.classes:type_name -> petal.meta.Classes
+	53,  // 69: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
+	54,  // 70: petal.meta.Epoch.references:type_name -> petal.meta.Reference
+	54,  // 71: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
+	59,  // 72: petal.meta.DiskSnapshot.lock:type_name -> petal.meta.Deadline
+	129, // 73: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
+	59,  // 74: petal.meta.DiskSnapshot.expires:type_name -> petal.meta.Deadline
+	57,  // 75: petal.meta.PendingSchedule.to:type_name -> petal.meta.Schedule
+	59,  // 76: petal.meta.PendingSchedule.due:type_name -> petal.meta.Deadline
+	59,  // 77: petal.meta.AutoLock.due:type_name -> petal.meta.Deadline
+	59,  // 78: petal.meta.AutoLock.alarm_until:type_name -> petal.meta.Deadline
+	69,  // 79: petal.meta.Replication.now:type_name -> petal.meta.Replicated
+	59,  // 80: petal.meta.Replication.next_from:type_name -> petal.meta.Deadline
+	57,  // 81: petal.meta.FormerPlan.schedule:type_name -> petal.meta.Schedule
+	76,  // 82: petal.meta.FormerPlan.backup_plan:type_name -> petal.meta.BackupPlan
+	67,  // 83: petal.meta.FormerPlan.replication:type_name -> petal.meta.Replication
+	70,  // 84: petal.meta.SetBackupStore.store:type_name -> petal.meta.BackupStore
+	73,  // 85: petal.meta.BackupProof.damage:type_name -> petal.meta.BackupDamage
+	72,  // 86: petal.meta.NoteProof.proof:type_name -> petal.meta.BackupProof
+	1,   // 87: petal.meta.BackupPlan.expiry:type_name -> petal.meta.ExpiryRule
+	69,  // 88: petal.meta.BackupPlan.now:type_name -> petal.meta.Replicated
+	77,  // 89: petal.meta.BackupPlan.last:type_name -> petal.meta.BackupResult
+	59,  // 90: petal.meta.BackupPlan.expiry_paused:type_name -> petal.meta.Deadline
+	69,  // 91: petal.meta.NoteBackup.now:type_name -> petal.meta.Replicated
+	77,  // 92: petal.meta.NoteBackup.result:type_name -> petal.meta.BackupResult
+	57,  // 93: petal.meta.Policy.snapshots:type_name -> petal.meta.Schedule
+	80,  // 94: petal.meta.SetPolicy.policy:type_name -> petal.meta.Policy
+	80,  // 95: petal.meta.PendingPolicy.to:type_name -> petal.meta.Policy
+	59,  // 96: petal.meta.PendingPolicy.due:type_name -> petal.meta.Deadline
+	59,  // 97: petal.meta.PolicyMember.paused:type_name -> petal.meta.Deadline
+	59,  // 98: petal.meta.ExpiringBackups.due:type_name -> petal.meta.Deadline
+	95,  // 99: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
+	90,  // 100: petal.meta.Disk.limits:type_name -> petal.meta.Limits
+	196, // 101: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
+	129, // 102: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
+	90,  // 103: petal.meta.Restore.limits:type_name -> petal.meta.Limits
+	92,  // 104: petal.meta.Restore.status:type_name -> petal.meta.RestoreStatus
+	2,   // 105: petal.meta.RestoreStatus.phase:type_name -> petal.meta.RestorePhase
+	92,  // 106: petal.meta.NoteRestore.status:type_name -> petal.meta.RestoreStatus
+	96,  // 107: petal.meta.DiskCopy.conversion:type_name -> petal.meta.Conversion
+	97,  // 108: petal.meta.Target.luns:type_name -> petal.meta.Lun
+	98,  // 109: petal.meta.Target.chap:type_name -> petal.meta.Chap
+	102, // 110: petal.meta.Target.users:type_name -> petal.meta.ChapUser
+	222, // 111: petal.meta.ChangeHost.give:type_name -> petal.meta.ChangeHost.Gift
+	98,  // 112: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
+	223, // 113: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	224, // 114: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
+	224, // 115: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	102, // 116: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
+	109, // 117: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
+	109, // 118: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
+	114, // 119: petal.meta.Command.init:type_name -> petal.meta.Init
+	115, // 120: petal.meta.Command.start:type_name -> petal.meta.Start
+	180, // 121: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	193, // 122: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	194, // 123: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	201, // 124: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	202, // 125: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	203, // 126: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	204, // 127: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	205, // 128: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	206, // 129: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	207, // 130: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	208, // 131: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	117, // 132: petal.meta.Command.join:type_name -> petal.meta.Join
+	120, // 133: petal.meta.Command.leave:type_name -> petal.meta.Leave
+	121, // 134: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
+	139, // 135: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
+	140, // 136: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
+	142, // 137: petal.meta.Command.fence:type_name -> petal.meta.Fence
+	143, // 138: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
+	144, // 139: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
+	146, // 140: petal.meta.Command.filled:type_name -> petal.meta.Filled
+	145, // 141: petal.meta.Command.diverged:type_name -> petal.meta.Diverged
+	158, // 142: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
+	159, // 143: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
+	160, // 144: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
+	162, // 145: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
+	163, // 146: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
+	167, // 147: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
+	168, // 148: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
+	179, // 149: petal.meta.Command.note:type_name -> petal.meta.Note
+	177, // 150: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	178, // 151: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	147, // 152: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
+	148, // 153: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
+	155, // 154: petal.meta.Command.drain:type_name -> petal.meta.Drain
+	157, // 155: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
+	156, // 156: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
+	122, // 157: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
+	125, // 158: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
+	126, // 159: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
+	127, // 160: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
+	128, // 161: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
+	123, // 162: petal.meta.Command.brick_sequences:type_name -> petal.meta.BrickSequences
+	48,  // 163: petal.meta.Command.create_access:type_name -> petal.meta.Access
+	164, // 164: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
+	165, // 165: petal.meta.Command.change_access:type_name -> petal.meta.ChangeAccess
+	166, // 166: petal.meta.Command.note_arrival:type_name -> petal.meta.NoteArrival
+	88,  // 167: petal.meta.Command.hold:type_name -> petal.meta.Hold
+	184, // 168: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	185, // 169: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	192, // 170: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	191, // 171: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
+	55,  // 172: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
+	57,  // 173: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
+	188, // 174: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	60,  // 175: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
+	61,  // 176: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
+	62,  // 177: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
+	65,  // 178: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
+	66,  // 179: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
+	67,  // 180: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
+	189, // 181: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	190, // 182: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	71,  // 183: petal.meta.Command.set_backup_store:type_name -> petal.meta.SetBackupStore
+	75,  // 184: petal.meta.Command.remove_backup_store:type_name -> petal.meta.RemoveBackupStore
+	76,  // 185: petal.meta.Command.set_backup_plan:type_name -> petal.meta.BackupPlan
+	78,  // 186: petal.meta.Command.remove_backup_plan:type_name -> petal.meta.RemoveBackupPlan
+	79,  // 187: petal.meta.Command.note_backup:type_name -> petal.meta.NoteBackup
+	74,  // 188: petal.meta.Command.note_proof:type_name -> petal.meta.NoteProof
+	81,  // 189: petal.meta.Command.set_policy:type_name -> petal.meta.SetPolicy
+	82,  // 190: petal.meta.Command.remove_policy:type_name -> petal.meta.RemovePolicy
+	83,  // 191: petal.meta.Command.release_disks:type_name -> petal.meta.ReleaseDisks
+	84,  // 192: petal.meta.Command.backups_deleted:type_name -> petal.meta.BackupsDeleted
+	181, // 193: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	149, // 194: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
+	150, // 195: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
+	151, // 196: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
+	152, // 197: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
+	153, // 198: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
+	103, // 199: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
+	104, // 200: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
+	105, // 201: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
+	106, // 202: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
+	107, // 203: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
+	108, // 204: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
+	101, // 205: petal.meta.Command.change_host:type_name -> petal.meta.ChangeHost
+	15,  // 206: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
+	130, // 207: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
+	136, // 208: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
+	131, // 209: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
+	29,  // 210: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
+	30,  // 211: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
+	174, // 212: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
+	171, // 213: petal.meta.Command.set_brick_class:type_name -> petal.meta.SetBrickClass
+	172, // 214: petal.meta.Command.rename_class:type_name -> petal.meta.RenameClass
+	173, // 215: petal.meta.Command.set_default_class:type_name -> petal.meta.SetDefaultClass
+	134, // 216: petal.meta.Command.salvage:type_name -> petal.meta.Salvage
+	135, // 217: petal.meta.Command.update_kept:type_name -> petal.meta.UpdateKept
+	169, // 218: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
+	175, // 219: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
+	23,  // 220: petal.meta.Command.add_user:type_name -> petal.meta.AddUser
+	24,  // 221: petal.meta.Command.change_user:type_name -> petal.meta.ChangeUser
+	25,  // 222: petal.meta.Command.remove_user:type_name -> petal.meta.RemoveUser
+	26,  // 223: petal.meta.Command.create_login_link:type_name -> petal.meta.CreateLoginLink
+	27,  // 224: petal.meta.Command.use_login_link:type_name -> petal.meta.UseLoginLink
+	28,  // 225: petal.meta.Command.set_open_id:type_name -> petal.meta.SetOpenID
+	17,  // 226: petal.meta.Command.set_destination:type_name -> petal.meta.SetDestination
+	18,  // 227: petal.meta.Command.drop_destination:type_name -> petal.meta.DropDestination
+	91,  // 228: petal.meta.Command.start_restore:type_name -> petal.meta.Restore
+	93,  // 229: petal.meta.Command.note_restore:type_name -> petal.meta.NoteRestore
+	94,  // 230: petal.meta.Command.cancel_restore:type_name -> petal.meta.CancelRestore
+	197, // 231: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
+	198, // 232: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
+	199, // 233: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
+	31,  // 234: petal.meta.Command.recreate_rules:type_name -> petal.meta.RecreateRules
+	200, // 235: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
+	32,  // 236: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
+	118, // 237: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
+	182, // 238: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
+	183, // 239: petal.meta.Command.copy_verified:type_name -> petal.meta.CopyVerified
+	113, // 240: petal.meta.Command.names:type_name -> petal.meta.BoundName
+	0,   // 241: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
+	116, // 242: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 243: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
+	117, // 244: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
+	119, // 245: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
+	116, // 246: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	124, // 247: petal.meta.BrickSequences.bricks:type_name -> petal.meta.BrickSequence
+	42,  // 248: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
+	133, // 249: petal.meta.KeptCopies.copies:type_name -> petal.meta.KeptCopy
+	134, // 250: petal.meta.KeptCopy.salvages:type_name -> petal.meta.Salvage
+	135, // 251: petal.meta.UpdateKept.more:type_name -> petal.meta.UpdateKept
+	137, // 252: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
+	138, // 253: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
+	139, // 254: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	141, // 255: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	142, // 256: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	143, // 257: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	144, // 258: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	145, // 259: petal.meta.Diverged.more:type_name -> petal.meta.Diverged
+	146, // 260: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	147, // 261: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	148, // 262: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	42,  // 263: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	149, // 264: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	46,  // 265: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	154, // 266: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	3,   // 267: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	161, // 268: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	36,  // 269: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
+	176, // 270: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
+	116, // 271: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	50,  // 272: petal.meta.Note.about:type_name -> petal.meta.About
+	5,   // 273: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	30,  // 274: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
+	170, // 275: petal.meta.CreateDisk.classes:type_name -> petal.meta.Classes
+	186, // 276: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	187, // 277: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	4,   // 278: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	6,   // 279: petal.meta.CutDisk.trash:type_name -> petal.meta.TrashRule
+	69,  // 280: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	90,  // 281: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	6,   // 282: petal.meta.DeleteDisk.trash:type_name -> petal.meta.TrashRule
+	59,  // 283: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
+	59,  // 284: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
+	7,   // 285: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
+	5,   // 286: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	30,  // 287: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
+	98,  // 288: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	211, // 289: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	214, // 290: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	215, // 291: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	216, // 292: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	217, // 293: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	218, // 294: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	219, // 295: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	220, // 296: petal.meta.Message.release:type_name -> petal.meta.Release
+	221, // 297: petal.meta.Message.death:type_name -> petal.meta.Death
+	210, // 298: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	212, // 299: petal.meta.Renew.observed:type_name -> petal.meta.Observed
+	213, // 300: petal.meta.Observed.findings:type_name -> petal.meta.Finding
+	98,  // 301: petal.meta.ChangeHost.Gift.chap:type_name -> petal.meta.Chap
+	5,   // 302: petal.meta.ChangeHost.Gift.lun_rule:type_name -> petal.meta.LunRule
+	303, // [303:303] is the sub-list for method output_type
+	303, // [303:303] is the sub-list for method input_type
+	303, // [303:303] is the sub-list for extension type_name
+	303, // [303:303] is the sub-list for extension extendee
+	0,   // [0:303] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -22380,9 +22479,9 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		return
 	}
 	file_cluster_meta_metapb_meta_proto_msgTypes[6].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[61].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[81].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[103].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[62].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[82].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[104].OneofWrappers = []any{
 		(*Command_Init)(nil),
 		(*Command_Start)(nil),
 		(*Command_CreateDisk)(nil),
@@ -22505,18 +22604,18 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_AdvanceConversion)(nil),
 		(*Command_CopyVerified)(nil),
 	}
-	file_cluster_meta_metapb_meta_proto_msgTypes[112].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[126].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[138].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[113].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[127].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[139].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[143].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[156].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[159].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[169].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[177].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[181].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[184].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[200].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[140].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[144].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[157].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[160].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[170].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[178].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[182].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[185].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[201].OneofWrappers = []any{
 		(*Message_Raft)(nil),
 		(*Message_Renew)(nil),
 		(*Message_Grant)(nil),
@@ -22535,7 +22634,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
 			NumEnums:      8,
-			NumMessages:   216,
+			NumMessages:   217,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -251,6 +251,7 @@ func (n Edit) removeBackupPlan(c *metapb.RemoveBackupPlan) error {
 	if x.Lock {
 		n.Log(change.BackupWeakened, n.AboutPlan(x), "the locked backups of %s are stopped", n.planText(x))
 	}
+	n.forgetPlan(formerPlan{backups: x})
 	n.dropBackupPlan(x)
 	return nil
 }
@@ -264,7 +265,7 @@ func (n Edit) dropBackupPlan(x *BackupPlan) {
 // in the state.
 func (n Edit) unplanBackups(disk uuid.ID) {
 	for _, old := range n.BackupPlansOf(disk) {
-		if old.Lock { // a disk that returns from the trash has no plan, and nothing else would report that
+		if old.Lock {
 			n.Log(change.BackupWeakened, n.AboutPlan(old), "the locked backups of disk %s to store %s are stopped, because the disk is deleted",
 				n.DiskByID(disk).Name, old.Store)
 		}
@@ -362,12 +363,14 @@ func backupPlanOf(p *metapb.BackupPlan) (x *BackupPlan, err error) {
 
 func (s *Plans) encodeBackups(p *metapb.State) {
 	p.BackupStores = conv.Map(s.BackupStores(), (*BackupStore).encode)
-	for _, x := range s.backupPlans.All() {
-		m := x.Command()
-		m.CreatedMs, m.Now, m.Last, m.ExpiryPaused = conv.Millis(x.Created), x.Replicated.encode(), x.Last.encode(), x.ExpiryPaused.Encode()
-		m.Policy, m.Muted = x.Policy, x.muted
-		p.BackupPlans = append(p.BackupPlans, m)
-	}
+	p.BackupPlans = conv.Map(s.BackupPlans(), (*BackupPlan).encode)
+}
+
+func (x *BackupPlan) encode() *metapb.BackupPlan {
+	m := x.Command()
+	m.CreatedMs, m.Now, m.Last, m.ExpiryPaused = conv.Millis(x.Created), x.Replicated.encode(), x.Last.encode(), x.ExpiryPaused.Encode()
+	m.Policy, m.Muted = x.Policy, x.muted
+	return m
 }
 
 func (n Edit) decodeBackups(p *metapb.State) error {

@@ -2,6 +2,7 @@ package plans
 
 import (
 	"bytes"
+	"slices"
 
 	"petal/cluster/meta/metapb"
 )
@@ -20,6 +21,16 @@ func (s *Plans) eachCredential(visit func(owner string, encrypted []byte, replac
 			x.Token = now
 			s.replications.Set(id, &x)
 		})
+	}
+	for i, f := range s.formerPlans {
+		if f.replication != nil {
+			visit(TokenOwner, f.replication.Token, func(now []byte) {
+				f.replication = new(*f.replication)
+				f.replication.Token = now
+				s.formerPlans = slices.Clone(s.formerPlans)
+				s.formerPlans[i] = f
+			})
+		}
 	}
 	for name, old := range s.backupStores.All() {
 		visit(StoreOwner, old.Secrets, func(now []byte) {

@@ -12,6 +12,7 @@ func (s *Plans) Encode(p *metapb.State) {
 	s.encodeBackups(p)
 	p.BackupProofs = conv.Map(s.proofs.Values(), (*Proof).encode)
 	s.encodePolicies(p)
+	s.encodeFormerPlans(p)
 	p.Restores = conv.Map(s.restores.Values(), (*Restore).Command)
 	p.PendingSchedules = conv.Map(s.pendingSchedules.Values(), (*PendingSchedule).encode)
 	p.AutoLocks = conv.Map(s.autoLocks.Values(), (*AutoLock).encode)
@@ -58,6 +59,9 @@ func (n Edit) Decode(p *metapb.State) error {
 		return err
 	}
 	if err := n.decodeBackups(p); err != nil {
+		return err
+	}
+	if err := n.decodeFormerPlans(p); err != nil {
 		return err
 	}
 	return n.decodePolicies(p)

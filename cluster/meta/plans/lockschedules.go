@@ -133,7 +133,7 @@ func (n Edit) applyPendingSchedules() {
 		}
 		n.pendingSchedules.Remove(name)
 		if x.To == nil {
-			n.schedules.Remove(name)
+			n.dropSchedule(name)
 			n.Log(disks.WeakeningApplied, change.AboutName("schedule", name), "removed schedule %s after the delay; its snapshots are kept", name)
 		} else {
 			n.schedules.Set(name, x.To)

@@ -56,7 +56,7 @@ func (p Pins) On(x *disks.Snapshot, kinds PinKind) (pins []Pin) {
 	if x.Locked() {
 		pins = append(pins, Pin{Kind: PinLock})
 	}
-	if r := p.replication; r != nil && r.holds(x) {
+	if r := p.replication; r != nil && (r.holds(x) || slices.Contains(r.Bases, x.Cut)) {
 		pins = append(pins, Pin{Kind: PinReplication, Release: "petal replicate delete " + disk, Replication: r})
 	}
 	for _, plan := range p.backups {

@@ -36,6 +36,10 @@ type Replication struct {
 	// until it has, because Keep may be lower.
 	Uncounted bool
 
+	// Bases lists earlier cuts whose snapshots must stay until all disks have been sent again. A disk that has returned from the
+	// trash may have no other snapshot in common with its replica.
+	Bases []uuid.ID
+
 	Replicated
 }
 
@@ -98,7 +102,7 @@ func (n Edit) setReplication(c *metapb.Replication) error {
 	if err := x.check(); err != nil {
 		return err
 	}
-	x.NextFrom = disks.Deadline{}
+	x.NextFrom, x.Bases = disks.Deadline{}, nil
 	for _, id := range x.Disks {
 		d := n.DiskByID(id)
 		if d == nil || d.Trash != nil {
@@ -123,6 +127,7 @@ func (n Edit) setReplication(c *metapb.Replication) error {
 		if old.NextKeep == x.NextKeep && slices.Equal(old.Disks, x.Disks) { // repeating a request does not restart its delay
 			x.NextFrom = old.NextFrom
 		}
+		x.Bases = append(x.Bases, old.Bases...)
 		n.replications.Remove(old.Disks[0])
 	}
 	if n.replications.Len() >= MaxReplications {
@@ -209,6 +214,7 @@ func (n Edit) removeReplication(c *metapb.RemoveReplication) error {
 	if x == nil {
 		return change.Refuse(change.ErrNotFound, "replication", "", "see `petal replicate list`")
 	}
+	n.forgetPlan(formerPlan{replication: x})
 	n.replications.Remove(x.Disks[0])
 	about := disks.AboutDisk(n.DiskByID(x.Disks[0]))
 	n.Log(change.ReplicationRemoved, about, "disk %s is no longer replicated to %s", about.Name, x.To[0])
@@ -230,6 +236,10 @@ func (n Edit) noteReplicated(c *metapb.NoteReplicated) error {
 	x := *old
 	if x.Replicated, err = replicatedOf(c.Now); err != nil {
 		return err
+	}
+	lacksSent := func(disk uuid.ID) bool { return n.SnapshotOfCut(disk, x.Sent) == nil }
+	if len(x.Bases) > 0 && x.Sent != old.Sent && !slices.ContainsFunc(x.Disks, lacksSent) {
+		x.Bases = nil
 	}
 	if c.Held != nil && x.Uncounted {
 		x.Uncounted = false
@@ -264,14 +274,15 @@ func (n Edit) unreplicate(disk uuid.ID) {
 func (x *Replication) encode() *metapb.Replication {
 	return &metapb.Replication{Disks: uuid.EncodeAll(x.Disks), Names: x.Names, To: x.To, EncryptedToken: x.Token,
 		EveryS: uint64(x.Every / time.Second), Keep: uint32(x.Keep), Scheme: x.Scheme, Class: x.Class, SealedClass: x.SealedClass,
-		NextKeep: uint32(x.NextKeep), NextFrom: x.NextFrom.Encode(), Uncounted: x.Uncounted, Limit: x.Limit, Now: x.Replicated.encode()}
+		NextKeep: uint32(x.NextKeep), NextFrom: x.NextFrom.Encode(), Uncounted: x.Uncounted, Limit: x.Limit, Now: x.Replicated.encode(),
+		Bases: uuid.EncodeAll(x.Bases)}
 }
 
 // Command returns the command that creates or changes the replication. The command omits the progress,
 // because setReplication keeps the progress that the state already has.
 func (x *Replication) Command() *metapb.Replication {
 	p := x.encode()
-	p.Now = nil
+	p.Now, p.Bases = nil, nil
 	return p
 }
 
@@ -316,6 +327,9 @@ func replicationOf(p *metapb.Replication) (*Replication, error) {
 		return nil, err
 	}
 	if x.Disks, err = uuid.DecodeAll(p.Disks, "disk id"); err != nil {
+		return nil, err
+	}
+	if x.Bases, err = uuid.DecodeAll(p.Bases, "cut id"); err != nil {
 		return nil, err
 	}
 	for i, id := range x.Disks {

@@ -159,9 +159,15 @@ func (n Edit) removeSchedule(c *metapb.RemoveSchedule) error {
 	if n.postponeWeakening(c.Name, nil, false) {
 		return nil
 	}
-	n.schedules.Remove(c.Name)
+	n.dropSchedule(c.Name)
 	n.Log("snapshot.schedule-removed", change.AboutName("schedule", c.Name), "removed schedule %s; its snapshots are kept", c.Name)
 	return nil
+}
+
+// dropSchedule deletes a schedule on request, so that no disk returns to it from the trash.
+func (n Edit) dropSchedule(name string) {
+	n.forgetPlan(formerPlan{schedule: &Schedule{Name: name}})
+	n.schedules.Remove(name)
 }
 
 // unschedule removes a disk from all schedules, and deletes each schedule in which no disk is left.

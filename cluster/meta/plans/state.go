@@ -21,6 +21,7 @@ type Plans struct {
 	backupStores     table.Table[string, *BackupStore, table.ByText]
 	proofs           table.Table[proofKey, *Proof, proofOrder]
 	backupPlans      planTable
+	formerPlans      []formerPlan // oldest first; replaced, not modified
 
 	policies        table.Table[string, *Policy, table.ByText]
 	pendingPolicies table.Table[string, *PendingPolicy, table.ByText]
