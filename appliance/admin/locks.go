@@ -52,9 +52,7 @@ func describeLocks(s *meta.State, d *disks.Disk, stored epochSizes, now time.Tim
 		latest := history.Latest(x.Examined)
 		out.Auto = &api.AutoLock{For: uint64(x.For / time.Second), Learning: history.Learning(),
 			Rewritten: float64(slices.Max(latest[:])) / 1000, Alarm: x.Alarm}
-		if !x.Due.IsZero() {
-			out.Auto.Pending = &api.PendingLock{Change: "it will " + x.Weakening(), At: s.ExpectedEnd(x.Due, now)}
-		}
+		out.Auto.Pending = health.Pending(s, s.AutoLockChange(d.ID), now)
 	}
 	return out
 }
@@ -141,18 +139,9 @@ func (a locks) DismissAlarm(ctx context.Context, disk string, in api.DismissAlar
 	return a.locksOf(ctx, disk)
 }
 
-// pendingChange returns the pending change of the named schedule, or nil.
-func pendingChange(s *meta.State, name string, now time.Time) *api.PendingLock {
-	x := s.PendingScheduleOf(name)
-	if x == nil {
-		return nil
-	}
-	return &api.PendingLock{Change: "it will " + s.PendingWeakening(x), At: s.ExpectedEnd(x.Due, now)}
-}
-
 // warnPending warns the caller if a change of the named schedule has not taken effect yet.
 func warnPending(ctx context.Context, s *meta.State, name string, now time.Time) {
-	x := pendingChange(s, name, now)
+	x := health.Pending(s, s.ScheduleChange(name), now)
 	if x == nil {
 		return
 	}

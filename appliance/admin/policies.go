@@ -206,6 +206,7 @@ func describeProtection(s *meta.State, id meta.ID, out *api.Disk) {
 		}
 	}
 	slices.Sort(out.BackedUpTo)
+	out.Pending = health.PendingOfDisk(s, id, time.Now())
 }
 
 // checkMayDeleteSnapshot refuses to let a narrow token delete a snapshot that a policy keeps.

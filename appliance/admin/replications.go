@@ -100,7 +100,7 @@ func (a replications) SetReplication(ctx context.Context, n api.NewReplication) 
 	if wait, err := mustWait(ctx, before, n.DeleteNow, kept > x.Keep); err != nil {
 		return api.Replication{}, err
 	} else if wait && kept > x.Keep && x.Keep > 0 {
-		x.Keep, x.NextKeep = kept, x.Keep
+		x.Keep, x.NextKeep.To = kept, x.Keep
 	}
 	if err := a.publish(ctx, a.node.SetReplication(ctx, x, strings.TrimSpace(n.Token))); err != nil {
 		return api.Replication{}, err
@@ -116,9 +116,9 @@ func (a replications) SetReplication(ctx context.Context, n api.NewReplication) 
 			a.reportDropped(ctx, "snapshot.replication-reduced", about, "the replication of disk "+about.Name,
 				"deletes "+surplusText(kept, now.Keep)+" with its next transfer")
 		}
-		if now.NextKeep != 0 {
+		if now.NextKeep.Waits() {
 			api.Warn(ctx, fmt.Sprintf("the shorter retention waits until %s; then the other cluster deletes %s; %s",
-				state.ExpectedEnd(now.NextFrom, a.node.Now()).Local().Format(time.DateTime), surplusText(now.Keep, now.NextKeep), adviceNow))
+				state.ExpectedEnd(now.NextKeep.Due, a.node.Now()).Local().Format(time.DateTime), surplusText(now.Keep, now.NextKeep.To), adviceNow))
 		}
 		if err := transfer.CheckReplication(ctx, a.node, now); err != nil {
 			api.Warn(ctx, fmt.Sprintf("the replication is set up, but nothing can be sent yet: %v; %s", err, phrase.HintOf(err)))
@@ -172,7 +172,7 @@ func (a replications) reportChange(ctx context.Context, before *meta.State, old,
 	add(old.Scheme != "" && x.Scheme == "", "no longer asks for the scheme %s", old.Scheme)
 	add(old.Class != "" && x.Class == "", "no longer asks for the class %s", old.Class)
 	add(old.SealedClass != "" && x.SealedClass == "", "no longer asks for the sealed class %s", old.SealedClass)
-	add(old.NextKeep != 0 && x.NextKeep == 0 && x.Keep >= old.Keep, "is no longer going to keep only %d snapshots", old.NextKeep)
+	add(old.NextKeep.Waits() && !x.NextKeep.Waits() && x.Keep >= old.Keep, "is no longer going to keep only %d snapshots", old.NextKeep.To)
 	about := disks.AboutDisk(before.DiskByID(old.Disks[0]))
 	a.reportDropped(ctx, "snapshot.replication-reduced", about, "the replication of disk "+about.Name, losses...)
 }

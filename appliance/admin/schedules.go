@@ -37,7 +37,7 @@ func (a schedules) Schedules(context.Context) ([]api.Schedule, error) {
 func describeSchedule(s *meta.State, x *plans.Schedule, started time.Time) api.Schedule {
 	out := api.Schedule{Name: x.Name, Disks: health.DiskNames(s, x.Disks), Every: uint64(x.Every / time.Second), Zone: x.Zone, Keep: api.Keep(x.Keep)}
 	out.At = health.TimeOfDay(x)
-	out.Lock, out.Pending = uint64(x.Lock/time.Second), pendingChange(s, x.Name, time.Now())
+	out.Lock, out.Pending = uint64(x.Lock/time.Second), health.Pending(s, s.ScheduleChange(x.Name), time.Now())
 	if last := s.LastScheduled(x); !last.IsZero() {
 		out.Last = &last
 	}

@@ -25,8 +25,8 @@ func (a trash) Trash(ctx context.Context) (api.Trash, error) {
 	s := a.node.State()
 	settings := s.TrashSettings()
 	out := api.Trash{Keep: uint64(settings.Keep / time.Second), GaveWay: s.TrashGaveWay()}
-	if !settings.NextFrom.IsZero() {
-		out.Next = &api.PendingKeep{Keep: uint64(settings.Next / time.Second), From: s.ExpectedEnd(settings.NextFrom, a.node.Now())}
+	if settings.Next.Waits() {
+		out.Next = &api.PendingKeep{Keep: uint64(settings.Next.To / time.Second), From: s.ExpectedEnd(settings.Next.Due, a.node.Now())}
 	}
 	for d, size := range a.sizes(ctx, s) {
 		out.Entries, out.Used = out.Entries+1, out.Used+size

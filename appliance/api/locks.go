@@ -34,7 +34,7 @@ type AutoLock struct {
 	Pending   *PendingLock `json:"pending,omitempty"`
 }
 
-// PendingLock is a change that weakens a schedule or an automatic lock. It takes effect 24 hours after the request.
+// PendingLock is a change that weakens the protection of disks. It takes effect 24 hours after the request.
 type PendingLock struct {
 	Change string    `json:"change" scope:"-" doc:"describes the change, for people"`
 	At     time.Time `json:"at" doc:"when it is expected to take effect"`

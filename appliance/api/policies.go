@@ -37,6 +37,7 @@ type Policy struct {
 	Behind    []string        `json:"behind,omitempty" doc:"members whose snapshots or backups are failing or late"`
 	Deleted   []DeletedMember `json:"deleted,omitempty" doc:"former members that have left the trash, and whose backups will expire"`
 	Pending   *PendingLock    `json:"pending,omitempty" doc:"a change that has not taken effect yet"`
+	Paused    *PendingLock    `json:"paused,omitempty" doc:"present while the earlier snapshots of new members do not expire"`
 }
 
 // DeletedMember is a disk that no longer exists, and whose backups a policy will delete.

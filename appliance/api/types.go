@@ -65,6 +65,8 @@ type Disk struct {
 	BackedUpTo      []string   `json:"backed_up_to,omitempty" scope:"-" doc:"the stores for which the disk has a backup plan"`
 	LastBackup      *time.Time `json:"last_backup,omitempty" doc:"creation time of the snapshot in the newest backup of these plans; absent if there is none"`
 
+	Pending []PendingLock `json:"pending,omitempty" scope:"cluster" doc:"the changes of its protection that have not taken effect yet"`
+
 	Waits *Waits `json:"waits,omitempty" scope:"cluster" doc:"only when one disk is requested, and only if it has completed commands in the last few seconds"`
 }
 

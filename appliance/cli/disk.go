@@ -57,6 +57,9 @@ func showDisk(w io.Writer, d api.Disk) {
 	if lines = append(lines, "backup", lastBackupText(d)); len(d.BackedUpTo) > 0 {
 		lines[len(lines)-1] += " (to " + phrase.And(d.BackedUpTo) + ")"
 	}
+	for _, x := range d.Pending {
+		lines = append(lines, "pending", x.Change+" at "+lockEnd(&x.At))
+	}
 	if d.Sender != "" {
 		lines = append(lines, "sender", "token "+d.Sender)
 	}

@@ -88,6 +88,15 @@ func pendingNote(what string, x *api.PendingLock) string {
 	return fmt.Sprintf("PENDING: %s: %s at %s", what, x.Change, lockEnd(&x.At))
 }
 
+// showPending prints a line for each change of an object that is not nil.
+func showPending(w io.Writer, what string, changes ...*api.PendingLock) {
+	for _, x := range changes {
+		if x != nil {
+			fmt.Fprintln(w, pendingNote(what, x))
+		}
+	}
+}
+
 var lockAutoCommand = spec{
 	name: "auto", usage: "lock the snapshots of disks when they are overwritten unusually fast", args: "DISK[,DISK...]",
 	description: `The cluster learns how much of each disk is usually overwritten at each time of day. If

@@ -139,9 +139,7 @@ func showPolicies(w io.Writer, list []api.Policy) {
 		if len(p.Behind) > 0 {
 			fmt.Fprintf(w, "PROBLEM: policy %s is failing or late for %s; see `petal status --cluster`\n", p.Name, phrase.Named("disk", p.Behind))
 		}
-		if p.Pending != nil {
-			fmt.Fprintln(w, pendingNote("policy "+p.Name, p.Pending))
-		}
+		showPending(w, "policy "+p.Name, p.Pending, p.Paused)
 	}
 }
 
@@ -165,9 +163,8 @@ func showPolicy(w io.Writer, p api.Policy) {
 	for _, x := range p.Deleted {
 		lines = append(lines, "deleted", fmt.Sprintf("%s (%s), whose backups expire at %s", x.Name, x.ID, x.Expires.Local().Format(time.DateTime)))
 	}
-	if facts(w, lines...); p.Pending != nil {
-		fmt.Fprintln(w, pendingNote("policy "+p.Name, p.Pending))
-	}
+	facts(w, lines...)
+	showPending(w, "policy "+p.Name, p.Pending, p.Paused)
 }
 
 var policyReleaseCommand = spec{

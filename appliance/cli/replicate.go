@@ -130,6 +130,9 @@ func showReplications(w io.Writer, list []api.Replication) {
 		rows[i] = []string{strings.Join(x.Disks, " "), spaced(x.To[:min(1, len(x.To))]), lag, orDash(x.Snapshot), replicationState(x)}
 	}
 	columns(w, []string{"disks", "to", ">lag", "latest sent", "state"}, rows)
+	for _, x := range list {
+		showPending(w, "replication of "+strings.Join(x.Disks, " "), x.Pending)
+	}
 }
 
 func replicationState(x api.Replication) string {

@@ -117,9 +117,7 @@ func showSchedules(w io.Writer, list []api.Schedule) {
 		if x.Error != "" {
 			fmt.Fprintln(w, "PROBLEM:", x.Error)
 		}
-		if x.Pending != nil {
-			fmt.Fprintln(w, pendingNote("schedule "+x.Name, x.Pending))
-		}
+		showPending(w, "schedule "+x.Name, x.Pending)
 	}
 }
 

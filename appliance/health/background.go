@@ -224,9 +224,7 @@ func Replication(s *meta.State, x *plans.Replication, now time.Time) api.Replica
 	if !x.Since.IsZero() {
 		out.Failing = &x.Since
 	}
-	if x.NextKeep != 0 {
-		out.Pending = &api.PendingLock{Change: fmt.Sprintf("it will keep %d snapshots instead of %d", x.NextKeep, x.Keep), At: s.ExpectedEnd(x.NextFrom, now)}
-	}
+	out.Pending = Pending(s, s.ReplicationChange(x), now)
 	switch trouble := ownScheduleTrouble(s, x); {
 	case x.Failed != "":
 	case trouble != nil:

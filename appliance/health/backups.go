@@ -62,8 +62,9 @@ func BackupPlan(s *meta.State, x *plans.BackupPlan, now time.Time) api.BackupPla
 	if next := SnapshotOfCut(s, x.Disks[0], x.Sending); next != nil {
 		out.Sending = next.Name
 	}
-	if out.Damage = backupDamage(s, x, SnapshotOfCut(s, x.Disks[0], x.Sent)); !s.Passed(x.ExpiryPaused, now) {
-		out.ExpiryPaused = new(s.ExpectedEnd(x.ExpiryPaused, now))
+	out.Damage = backupDamage(s, x, SnapshotOfCut(s, x.Disks[0], x.Sent))
+	if pause := Pending(s, s.BackupPlanChange(x, now), now); pause != nil {
+		out.ExpiryPaused = &pause.At
 	}
 	describeProofs(s, x, &out)
 	if !x.Since.IsZero() {

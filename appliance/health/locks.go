@@ -34,19 +34,15 @@ func checkLocks(c *checker) {
 					restore+"petal snapshot list "+d.FormerName()),
 				look("if the writes were intended, end the alarm", restore+"petal snapshot lock dismiss "+d.FormerName()))
 		}
-		if !x.Due.IsZero() {
-			c.add(lockWeakening, subject, fmt.Sprintf("the automatic lock of disk %s will %s at %s",
-				d.Name, x.Weakening(), localTime(s.ExpectedEnd(x.Due, c.Now))),
-				whoAsked, look("to cancel the change", fmt.Sprintf("%spetal snapshot lock auto %s --for %s", restore, d.FormerName(), phrase.Duration(x.For))))
-		}
+		c.addPending(disks.AboutDisk(d), s.AutoLockChange(d.ID),
+			look("to cancel the change", fmt.Sprintf("%spetal snapshot lock auto %s --for %s", restore, d.FormerName(), phrase.Duration(x.For))))
 		if idle, ok := IdleAutoLock(s, d, c.Now); ok && c.Now.Sub(c.Started) > lateAfter { // schedules catch up after a start
 			c.found = append(c.found, idle)
 		}
 	}
 	for _, x := range s.PendingSchedules() {
-		c.add(lockWeakening, subjectOf(s, change.AboutName("schedule", x.Name)),
-			fmt.Sprintf("%s will %s at %s", s.PendingSubject(x), s.PendingWeakening(x), localTime(s.ExpectedEnd(x.Due, c.Now))),
-			whoAsked, look("to cancel the change, set the schedule again with its present settings", "petal snapshot schedule list"))
+		c.addPending(change.AboutName("schedule", x.Name), s.ScheduleChange(x.Name),
+			look("to cancel the change, set the schedule again with its present settings", "petal snapshot schedule list"))
 	}
 	checkLockedSpace(c)
 }

@@ -18,13 +18,13 @@ func Policies(s *meta.State, now time.Time) []api.Policy {
 	out, byName := make([]api.Policy, len(s.Policies())), map[string]*api.Policy{}
 	for i, p := range s.Policies() {
 		out[i], byName[p.Name] = api.Policy{NewPolicy: policySettings(p), Disks: []string{}}, &out[i]
-		if x := s.PendingPolicyOf(p.Name); x != nil {
-			out[i].Pending = &api.PendingLock{Change: "it will " + s.PendingPolicyText(x), At: s.ExpectedEnd(x.Due, now)}
-		}
+		out[i].Pending = Pending(s, s.PolicyChange(p.Name), now)
 	}
+	members := map[string][]*plans.Member{}
 	for _, d := range s.Disks() {
 		for _, m := range s.MembersOf(d.ID) {
 			p := byName[m.Policy]
+			members[m.Policy] = append(members[m.Policy], m)
 			if p.Disks = append(p.Disks, d.Name); !s.Policy(m.Policy).Selects(d) {
 				p.Unmatched = append(p.Unmatched, d.Name)
 			}
@@ -48,6 +48,7 @@ func Policies(s *meta.State, now time.Time) []api.Policy {
 		p.Deleted = append(p.Deleted, api.DeletedMember{ID: meta.UUID(x.Disk), Name: x.Name, Expires: s.ExpectedExpiry(x, now)})
 	}
 	for _, p := range byName {
+		p.Paused = Pending(s, s.MembersChange(members[p.Name]...), now)
 		p.Behind = slices.Compact(slices.Sorted(slices.Values(p.Behind)))
 		slices.SortStableFunc(p.Deleted, func(a, b api.DeletedMember) int { return strings.Compare(a.Name, b.Name) })
 	}
@@ -81,9 +82,7 @@ func memberBackupAge(s *meta.State, x *plans.BackupPlan) (from time.Time, most t
 // follow the checks of schedules and backups.
 func checkPolicies(c *checker) {
 	for _, x := range c.s.PendingPolicies() {
-		c.add(lockWeakening, subjectOf(c.s, plans.AboutPolicy(x.Name)),
-			fmt.Sprintf("policy %s will %s at %s", x.Name, c.s.PendingPolicyText(x), localTime(c.s.ExpectedEnd(x.Due, c.Now))),
-			whoAsked, look("to cancel the change", "petal policy set "+x.Name))
+		c.addPending(plans.AboutPolicy(x.Name), c.s.PolicyChange(x.Name), look("to cancel the change", "petal policy set "+x.Name))
 	}
 	if len(c.s.Policies()) > 0 {
 		c.abridge(scheduleFailing, "schedule", "failing", "petal policy list")

@@ -148,6 +148,11 @@ func protectionOf(v *view, d api.Disk) *facts {
 	add("Automatic lock", "locks", "set-auto-lock", ok, piecesOf(locks.Disks, func(l api.DiskLocks) []piece {
 		return []piece{{Text: autoLockOf(l.Auto)}, trouble(l.Auto.Alarm)}
 	}, func(l api.DiskLocks) bool { return l.Disk == d.Name && l.Auto != nil }))
+	var pending []piece
+	for _, x := range d.Pending {
+		pending = append(pending, pendingPiece(&x))
+	}
+	f.show("Pending", pending)
 	return f
 }
 

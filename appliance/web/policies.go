@@ -12,7 +12,7 @@ var policyTable = table[api.Policy]{
 	rows: func(v *view) []api.Policy { return ask(v, v.client().Policies) },
 	columns: []column[api.Policy]{
 		textColumn("Policy", func(p api.Policy) string { return p.Name }).styled("word").adding(func(p api.Policy) []piece {
-			return []piece{pendingPiece(p.Pending), trouble(someOf("Failing or late: ", p.Behind))}
+			return []piece{pendingPiece(p.Pending), pendingPiece(p.Paused), trouble(someOf("Failing or late: ", p.Behind))}
 		}),
 		textColumn("Selects", func(p api.Policy) string {
 			return listed(phrase.Or(p.Match), someOf("with ", p.Labels), someOf("except ", p.Except))

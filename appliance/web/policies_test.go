@@ -23,3 +23,14 @@ func TestPoliciesAndLastBackups(t *testing.T) {
 		}
 	}
 }
+
+// TestPendingChangesAreShown checks the pages of the objects that have no other test for that.
+func TestPendingChangesAreShown(t *testing.T) {
+	s, change := newSite(t).as(api.Viewer), api.PendingLock{Change: "it will keep fewer", At: time.Now()}
+	s.Lists.Disks = []api.Disk{{Name: "data", Pending: []api.PendingLock{change}}}
+	s.Lists.Policies = []api.Policy{{NewPolicy: api.NewPolicy{Name: "vms"}, Paused: &change}}
+	s.Lists.Replications = []api.Replication{{Disks: []string{"other"}, Pending: &change}}
+	for _, path := range []string{"disk?name=data", "policies", "replications"} {
+		s.expect(s.get(root+path), 200, change.Change)
+	}
+}

@@ -104,7 +104,7 @@ var replicationTable = table[api.Replication]{
 	columns: []column[api.Replication]{
 		namesColumn("Disks", func(r api.Replication) []string { return r.Disks }).linked("disk"),
 		namesColumn("To", func(r api.Replication) []string { return r.To }).adding(func(r api.Replication) []piece {
-			return []piece{hint("as " + phrase.Some(r.Names))}
+			return []piece{hint("as " + phrase.Some(r.Names)), pendingPiece(r.Pending)}
 		}),
 		rhythmColumn(func(r api.Replication) uint64 { return r.Every }, func(r api.Replication) string {
 			return pick(r.Every > 0, rhythm(r.Every, "", ""), "after each snapshot") + ", keeps " + phrase.Number(r.Keep)

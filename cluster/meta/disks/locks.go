@@ -23,8 +23,6 @@ const (
 	DefaultLockLimit = 30 * 24 * time.Hour
 	// MaxLockLimit is the highest limit that an administrator can set.
 	MaxLockLimit = 3660 * 24 * time.Hour
-	// WeakeningDelay is the time after which a change that weakens a protection takes effect.
-	WeakeningDelay = 24 * time.Hour
 )
 
 // The events about locks that alert, or that resolve an alert.

@@ -11,11 +11,8 @@ import (
 
 // TrashSettings determines how long the trash keeps new entries. An entry keeps the time that it got when it was created.
 type TrashSettings struct {
-	Keep time.Duration // 0 means that the trash is off
-
-	// Next is a shorter time that replaces Keep when the deadline NextFrom has passed. NextFrom is zero if no change is pending.
-	Next     time.Duration
-	NextFrom Deadline
+	Keep time.Duration          // 0 means that the trash is off
+	Next Pending[time.Duration] // a shorter time
 
 	set bool // the settings have been changed at least once
 }
@@ -36,10 +33,7 @@ const (
 func (s *Catalog) TrashSettings() TrashSettings { return s.trash.TrashSettings }
 
 // TrashChangeDue reports whether a pending change of the settings is ready to take effect.
-func (s *Catalog) TrashChangeDue(now time.Time) bool {
-	x := s.trash.TrashSettings
-	return !x.NextFrom.IsZero() && s.Passed(x.NextFrom, now)
-}
+func (s *Catalog) TrashChangeDue(now time.Time) bool { return s.trash.Next.IsDue(s, now) }
 
 // InitialTrash returns the command that gives the trash its first setting. It returns nil if the trash has ever been set, or
 // if some node is too old for the command.
@@ -78,14 +72,13 @@ func (n Edit) setTrash(c *metapb.SetTrash) error {
 		n.initTrash(keep)
 		return nil
 	}
-	pending := !x.NextFrom.IsZero()
-	switch x.set = true; {
-	case keep == x.Keep && !pending, pending && keep == x.Next:
+	x.set = true
+	switch {
+	case keep == x.Keep && !x.Next.Waits():
 	case keep >= x.Keep:
-		x.Keep, x.Next, x.NextFrom = keep, 0, Deadline{}
+		x.Keep, x.Next = keep, Pending[time.Duration]{}
 		n.Log("trash.set", change.About{}, "the trash %s", keepText(keep))
-	default:
-		x.Next, x.NextFrom = keep, n.NewDeadline(WeakeningDelay)
+	case x.Next.Request(n, keep, keep == x.Next.To):
 		n.Log(TrashShortenedEvent, change.About{}, "the trash was changed: in %s, it %s; to cancel this, run `petal disk trash set --keep %s`",
 			phrase.Duration(WeakeningDelay), keepText(keep), phrase.Duration(x.Keep))
 	}
@@ -98,7 +91,7 @@ func (n Edit) shortenTrash(_ *metapb.ShortenTrash) error {
 	if !n.TrashChangeDue(n.Now()) {
 		return change.Refuse(change.ErrStale, "trash", "no change of its settings is due", "")
 	}
-	x.Keep, x.Next, x.NextFrom = x.Next, 0, Deadline{}
+	x.Keep = x.Next.Take()
 	n.Log("trash.set", change.About{}, "the trash %s", keepText(x.Keep))
 	return nil
 }
@@ -115,12 +108,13 @@ func (s *Catalog) encodeTrash() *metapb.Trash {
 	if !x.set {
 		return nil
 	}
-	return &metapb.Trash{KeepS: uint64(x.Keep / time.Second), NextS: uint64(x.Next / time.Second), NextFrom: x.NextFrom.Encode(),
+	return &metapb.Trash{KeepS: uint64(x.Keep / time.Second), NextS: uint64(x.Next.To / time.Second), NextFrom: x.Next.Due.Encode(),
 		Last: uint64(x.last), GaveWay: x.gaveWay}
 }
 
 // trashOf decodes everything but the entries, which are stored with their disks.
 func trashOf(p *metapb.Trash) trash {
+	next := Pending[time.Duration]{To: time.Duration(p.GetNextS()) * time.Second, Due: DecodeDeadline(p.GetNextFrom())}
 	return trash{last: TrashNumber(p.GetLast()), gaveWay: p.GetGaveWay(), TrashSettings: TrashSettings{set: p != nil,
-		Keep: time.Duration(p.GetKeepS()) * time.Second, Next: time.Duration(p.GetNextS()) * time.Second, NextFrom: DecodeDeadline(p.GetNextFrom())}}
+		Keep: time.Duration(p.GetKeepS()) * time.Second, Next: next}}
 }

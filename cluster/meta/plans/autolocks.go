@@ -23,9 +23,7 @@ type AutoLock struct {
 	Disk uuid.ID
 	For  time.Duration // length of the locks
 
-	// Unless Due is zero, For changes to Next when Due has passed. If Next is 0, the automatic lock then ends.
-	Next time.Duration
-	Due  disks.Deadline
+	Next disks.Pending[time.Duration] // a shorter length; with 0, the automatic lock ends
 
 	Examined time.Time // when the latest examination was recorded, or the automatic lock was turned on
 	Revision uint64    // number of changes to History
@@ -109,11 +107,10 @@ func (n Edit) setAutoLock(c *metapb.SetAutoLock) error {
 	case length >= x.For:
 		x.For = length
 		n.cancelPendingAutoLock(d, &x)
-	case x.Due.IsZero() || x.Next != length:
-		x.Next, x.Due = length, n.disks().NewDeadline(disks.WeakeningDelay)
+	case x.Next.Request(n.disks(), length, length == x.Next.To):
 		n.Log(disks.WeakeningRequested, disks.AboutDisk(d),
 			"the automatic lock of disk %s will %s at %s; to cancel that, run `petal snapshot lock auto %s --for %s`",
-			d.Name, x.Weakening(), n.disks().DeadlineText(x.Due), d.Name, phrase.Duration(x.For))
+			d.Name, x.weakening(), n.disks().DeadlineText(x.Next.Due), d.Name, phrase.Duration(x.For))
 	}
 	if x.For > 0 {
 		n.autoLocks.Set(d.ID, &x)
@@ -121,18 +118,18 @@ func (n Edit) setAutoLock(c *metapb.SetAutoLock) error {
 	return nil
 }
 
-// Weakening describes the pending change.
-func (x *AutoLock) Weakening() string {
-	if x.Next == 0 {
+// weakening describes the pending change.
+func (x *AutoLock) weakening() string {
+	if x.Next.To == 0 {
 		return "be turned off"
 	}
-	return fmt.Sprintf("be shortened from %s to %s", phrase.Duration(x.For), phrase.Duration(x.Next))
+	return fmt.Sprintf("be shortened from %s to %s", phrase.Duration(x.For), phrase.Duration(x.Next.To))
 }
 
 // cancelPendingAutoLock cancels the pending change of x, which must be a modifiable copy.
 func (n Edit) cancelPendingAutoLock(d *disks.Disk, x *AutoLock) {
-	if !x.Due.IsZero() {
-		x.Next, x.Due = 0, disks.Deadline{}
+	if x.Next.Waits() {
+		x.Next = disks.Pending[time.Duration]{}
 		n.Log(disks.WeakeningCanceled, disks.AboutDisk(d), "canceled the pending change of the automatic lock of disk %s", d.Name)
 	}
 }
@@ -182,7 +179,7 @@ func (n Edit) recordRewrites(c *metapb.RecordRewrites) error {
 // autoLockWaits reports whether an automatic lock has an open deadline.
 func (s *Plans) autoLockWaits() bool {
 	for _, x := range s.autoLocks.All() {
-		if !x.Due.IsZero() || x.Alarm != "" {
+		if x.Next.Waits() || x.Alarm != "" {
 			return true
 		}
 	}
@@ -193,7 +190,7 @@ func (s *Plans) autoLockWaits() bool {
 func (n Edit) advanceAutoLocks() {
 	now := n.Now()
 	for id, old := range n.autoLocks.All() {
-		over, due := old.Alarm != "" && n.Passed(old.AlarmUntil, now), !old.Due.IsZero() && n.Passed(old.Due, now)
+		over, due := old.Alarm != "" && n.Passed(old.AlarmUntil, now), old.Next.IsDue(&n.Catalog, now)
 		if !over && !due {
 			continue
 		}
@@ -202,7 +199,7 @@ func (n Edit) advanceAutoLocks() {
 			n.clearAlarm(d, &x, "its locks have ended")
 		}
 		if due {
-			x.For, x.Next, x.Due = x.Next, 0, disks.Deadline{}
+			x.For = x.Next.Take()
 			n.Log(disks.WeakeningApplied, disks.AboutDisk(d), "%s the automatic lock of disk %s after the delay",
 				map[bool]string{true: "turned off", false: "shortened"}[x.For == 0], d.Name)
 		}
@@ -223,7 +220,7 @@ func (n Edit) RemoveAutoLock(d *disks.Disk, why string) {
 }
 
 func (x *AutoLock) encode() *metapb.AutoLock {
-	return &metapb.AutoLock{Disk: x.Disk[:], ForS: uint64(x.For / time.Second), NextS: uint64(x.Next / time.Second), Due: x.Due.Encode(),
+	return &metapb.AutoLock{Disk: x.Disk[:], ForS: uint64(x.For / time.Second), NextS: uint64(x.Next.To / time.Second), Due: x.Next.Due.Encode(),
 		ExaminedMs: conv.Millis(x.Examined), Revision: x.Revision, History: x.History, Alarm: x.Alarm, AlarmUntil: x.AlarmUntil.Encode()}
 }
 
@@ -232,6 +229,7 @@ func (s *Plans) autoLockOf(p *metapb.AutoLock) (*AutoLock, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &AutoLock{Disk: d.ID, For: disks.DecodeLockLength(p.ForS), Next: disks.DecodeLockLength(p.NextS), Due: disks.DecodeDeadline(p.Due),
+	next := disks.Pending[time.Duration]{To: disks.DecodeLockLength(p.NextS), Due: disks.DecodeDeadline(p.Due)}
+	return &AutoLock{Disk: d.ID, For: disks.DecodeLockLength(p.ForS), Next: next,
 		Examined: conv.Time(p.ExaminedMs), Revision: p.Revision, History: p.History, Alarm: p.Alarm, AlarmUntil: disks.DecodeDeadline(p.AlarmUntil)}, nil
 }

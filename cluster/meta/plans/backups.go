@@ -174,7 +174,7 @@ func (n Edit) setBackupPlan(c *metapb.BackupPlan) error {
 	case c.Expiry == metapb.ExpiryRule_RESUME_EXPIRY:
 		x.ExpiryPaused = disks.Deadline{}
 	case c.Expiry == metapb.ExpiryRule_PAUSE_EXPIRY, c.Expiry == metapb.ExpiryRule_PAUSE_IF_SHORTER && shorter:
-		x.ExpiryPaused = n.disks().NewDeadline(disks.WeakeningDelay)
+		x.ExpiryPaused = n.disks().NewDelay()
 	}
 	if n.backupPlans.manual >= MaxBackupPlans {
 		return change.Refuse(change.ErrInUse, "backup plans", fmt.Sprintf("the limit of %d is reached", MaxBackupPlans),

@@ -58,7 +58,7 @@ func TestShorterRetentionsApplyAfterTheDelay(t *testing.T) {
 	s = OnTime(t, s, meta.Command(schedule.Command()))
 	shorter := schedule.Command()
 	shorter.Last, shorter.Shortens = 2, true
-	replication := plans.Replication{Disks: ids, Names: []string{"far"}, To: []string{"far:1"}, Token: []byte{1}, Keep: 9, NextKeep: 2}
+	replication := plans.Replication{Disks: ids, Names: []string{"far"}, To: []string{"far:1"}, Token: []byte{1}, Keep: 9, NextKeep: disks.Pending[int]{To: 2}}
 	for _, want := range []int{9, 2} {
 		s = OnTime(t, s, meta.Command(shorter), meta.Command(replication.Command())) // the repetition does not restart the delay
 		s = elapse(t, Reloaded(t, s), disks.WeakeningDelay/2+time.Minute)

@@ -10,6 +10,7 @@
 //	policies.go       policies; policypending.go delays the changes that weaken one
 //	members.go        the disks of policies, and their groups; follow.go keeps them up to date
 //	expiry.go         the backups of deleted members
+//	pending.go        describes all changes that wait for their delay, in one form
 //	former.go         the plans that disks have left for the trash; rejoin.go returns the disks to them
 //	pins.go           why a snapshot must stay
 //	charges.go        how locks count against quotas

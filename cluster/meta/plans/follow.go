@@ -129,7 +129,7 @@ func (f follower) pauseRetention(d *disks.Disk, m *Member, p *Policy) {
 	if continues || !p.TakesSnapshots() || f.NewestScheduled(d.ID, p.scheduleName()) == nil {
 		return
 	}
-	m.Paused = f.disks().NewDeadline(disks.WeakeningDelay)
+	m.Paused = f.disks().NewDelay()
 	f.paused[p.Name] = append(f.paused[p.Name], d.Name)
 	// PinPaused holds the snapshots that are dated up to the beginning of the pause. That must be all present ones, whichever date is wrong.
 	for _, x := range f.Scheduled(d.ID, p.scheduleName()) {

@@ -18,12 +18,10 @@ import (
 )
 
 // PendingSchedule is a change that weakens a schedule which locks its snapshots, or that shortens the retention of
-// any schedule. The change takes effect after WeakeningDelay, so that administrators can react to the alert while
-// the schedule still protects the disks.
+// any schedule.
 type PendingSchedule struct {
-	Name string
-	To   *Schedule // nil if the schedule will be deleted
-	Due  disks.Deadline
+	Name                     string
+	disks.Pending[*Schedule] // nil if the schedule will be deleted
 
 	Shortens bool // the proposer has found that the change shortens the retention
 }
@@ -47,8 +45,8 @@ func (s *Plans) PendingWeakening(x *PendingSchedule) string {
 	return cmp.Or(phrase.And(parts), "be changed")
 }
 
-// PendingSubject names the schedule at the beginning of a sentence about the change.
-func (s *Plans) PendingSubject(x *PendingSchedule) string {
+// pendingSubject names the schedule at the beginning of a sentence about the change.
+func (s *Plans) pendingSubject(x *PendingSchedule) string {
 	if s.schedules.Get(x.Name).Lock == 0 {
 		return "schedule " + x.Name
 	}
@@ -99,22 +97,24 @@ func (s *Plans) checkScheduleLock(thing string, x, old *Schedule) error {
 
 // postponeWeakening decides whether the named schedule may be replaced now. The argument "to" is nil for a deletion.
 // If the change weakens the schedule's locks or shortens its retention, postponeWeakening records it as pending and
-// returns true. Otherwise it cancels any pending change. Repeating a pending request does not restart its delay.
+// returns true. Otherwise it cancels any pending change.
 func (n Edit) postponeWeakening(name string, to *Schedule, shortens bool) (postponed bool) {
 	about, pending := change.AboutName("schedule", name), n.pendingSchedules.Get(name)
 	if old := n.schedules.Get(name); old == nil || !shortens && !n.WeakensLocks(old, to) {
 		n.cancelPendingSchedule(name)
 		return false
 	}
-	x := &PendingSchedule{Name: name, To: to, Shortens: shortens}
-	if pending != nil && proto.Equal(pending.encode().To, x.encode().To) {
+	x := &PendingSchedule{Name: name, Shortens: shortens}
+	if pending != nil {
+		x.Pending = pending.Pending
+	}
+	if !x.Request(n.disks(), to, proto.Equal(x.To.encode(), to.encode())) {
 		return true
 	}
-	x.Due = n.disks().NewDeadline(disks.WeakeningDelay)
 	n.pendingSchedules.Set(name, x)
 	n.Log(disks.WeakeningRequested, about,
 		"%s will %s at %s; to cancel that, set the schedule again with its present settings",
-		n.PendingSubject(x), n.PendingWeakening(x), n.disks().DeadlineText(x.Due))
+		n.pendingSubject(x), n.PendingWeakening(x), n.disks().DeadlineText(x.Due))
 	return true
 }
 
@@ -128,7 +128,7 @@ func (n Edit) cancelPendingSchedule(name string) {
 // applyPendingSchedules makes the pending changes whose delay has passed.
 func (n Edit) applyPendingSchedules() {
 	for name, x := range n.pendingSchedules.All() {
-		if !n.Passed(x.Due, n.Now()) {
+		if !x.IsDue(&n.Catalog, n.Now()) {
 			continue
 		}
 		n.pendingSchedules.Remove(name)
@@ -179,21 +179,28 @@ func (n Edit) unschedulePending(disk uuid.ID) {
 		if n.schedules.Get(name) == nil {
 			n.cancelPendingSchedule(name)
 		} else if old.To != nil {
-			n.pendingSchedules.Set(name, &PendingSchedule{Name: name, To: old.To.without(disk), Due: old.Due, Shortens: old.Shortens})
+			x := *old
+			x.To = old.To.without(disk)
+			n.pendingSchedules.Set(name, &x)
 		}
 	}
 }
 
 func (x *PendingSchedule) encode() *metapb.PendingSchedule {
-	p := &metapb.PendingSchedule{Name: x.Name, Due: x.Due.Encode(), Shortens: x.Shortens}
-	if x.To != nil {
-		p.To = x.To.Command()
+	return &metapb.PendingSchedule{Name: x.Name, To: x.To.encode(), Due: x.Due.Encode(), Shortens: x.Shortens}
+}
+
+// encode is like Command, but returns nil if x is nil.
+func (x *Schedule) encode() *metapb.Schedule {
+	if x == nil {
+		return nil
 	}
-	return p
+	return x.Command()
 }
 
 func pendingScheduleOf(p *metapb.PendingSchedule) (x *PendingSchedule, err error) {
-	x = &PendingSchedule{Name: p.Name, Due: disks.DecodeDeadline(p.Due), Shortens: p.Shortens}
+	x = &PendingSchedule{Name: p.Name, Shortens: p.Shortens}
+	x.Due = disks.DecodeDeadline(p.Due)
 	if p.To != nil {
 		x.To, err = scheduleOf(p.To)
 	}

@@ -143,7 +143,7 @@ func (n Edit) setPolicy(c *metapb.SetPolicy) error {
 		n.resumeRetention(func(m *Member) bool { return m.Policy == p.Name })
 	}
 	if old := n.policies.Get(p.Name); old != nil && old.mustWaitFor(p, c.Now) {
-		n.postponePolicy(&PendingPolicy{Name: p.Name, To: p})
+		n.postponePolicy(p.Name, p)
 		return nil
 	}
 	n.cancelPendingPolicy(p.Name)
@@ -250,7 +250,7 @@ func (n Edit) removePolicy(c *metapb.RemovePolicy) error {
 	case p == nil:
 		return NoPolicy(c.Name)
 	case p.Locks():
-		n.postponePolicy(&PendingPolicy{Name: p.Name})
+		n.postponePolicy(p.Name, nil)
 	default:
 		n.cancelPendingPolicy(p.Name)
 		n.dropPolicy(p.Name)
@@ -299,7 +299,7 @@ func (n Edit) releaseDisks(c *metapb.ReleaseDisks) error {
 	if !p.Locks() {
 		now = append(now, members...)
 	} else if len(members) > 0 {
-		n.postponePolicy(&PendingPolicy{Name: p.Name, To: next, Release: members})
+		n.postponePolicy(p.Name, next, members...)
 	}
 	n.release(p, now)
 	return nil

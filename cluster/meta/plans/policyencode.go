@@ -54,7 +54,8 @@ func (n Edit) decodePolicies(p *metapb.State) error {
 		n.policies.Set(m.GetName(), policyOf(m))
 	}
 	for _, m := range p.PendingPolicies {
-		x := &PendingPolicy{Name: m.Name, Due: disks.DecodeDeadline(m.Due)}
+		x := &PendingPolicy{Name: m.Name}
+		x.Due = disks.DecodeDeadline(m.Due)
 		if m.To != nil {
 			x.To = policyOf(m.To)
 		}

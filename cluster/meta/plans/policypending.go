@@ -12,13 +12,12 @@ import (
 	"petal/cluster/phrase"
 )
 
-// PendingPolicy is a change that weakens a policy with locks, or shortens the retention of any policy. Like a PendingSchedule, it takes
-// effect after WeakeningDelay. It holds no list of the members that stay, so disks that join meanwhile are not affected.
+// PendingPolicy is a change that weakens a policy with locks, or shortens the retention of any policy.
+// It holds no list of the members that stay, so disks that join meanwhile are not affected.
 type PendingPolicy struct {
-	Name    string
-	To      *Policy   // nil if the policy will be deleted
-	Release []uuid.ID // members that will leave, unless the policy selects them then; they may have been deleted since
-	Due     disks.Deadline
+	Name                   string
+	disks.Pending[*Policy]           // nil if the policy will be deleted
+	Release                []uuid.ID // members that will leave, unless the policy selects them then; they may have been deleted since
 }
 
 // PendingPolicies returns the pending changes of all policies, sorted by name.
@@ -104,18 +103,16 @@ func (x Selector) includes(other Selector) bool {
 	return (anyName || len(other.Match) > 0 && subset(other.Match, x.Match)) && subset(x.Except, other.Except) && subset(x.Labels, other.Labels)
 }
 
-// postponePolicy records a change as pending, together with the releases that are pending already. Repeating a request does not
-// restart its delay.
-func (n Edit) postponePolicy(x *PendingPolicy) {
-	old := n.pendingPolicies.Get(x.Name)
-	if old != nil {
-		x.Release = append(x.Release, old.Release...)
-	}
-	x.Release = slices.Compact(slices.SortedFunc(slices.Values(x.Release), uuid.Order{}.Compare))
-	if old != nil && proto.Equal(old.To.encode(), x.To.encode()) && (x.To == nil || slices.Equal(old.Release, x.Release)) {
+// postponePolicy records a change of the named policy as pending, together with the releases that are pending already. The argument
+// "to" is nil for a deletion.
+func (n Edit) postponePolicy(name string, to *Policy, release ...uuid.ID) {
+	old := cmp.Or(n.pendingPolicies.Get(name), &PendingPolicy{})
+	release = slices.Compact(slices.SortedFunc(slices.Values(slices.Concat(release, old.Release)), uuid.Order{}.Compare))
+	x := &PendingPolicy{Name: name, Pending: old.Pending, Release: release}
+	same := proto.Equal(old.To.encode(), to.encode()) && (to == nil || slices.Equal(old.Release, release))
+	if !x.Request(n.disks(), to, same) {
 		return
 	}
-	x.Due = n.disks().NewDeadline(disks.WeakeningDelay)
 	n.pendingPolicies.Set(x.Name, x)
 	n.Log(disks.WeakeningRequested, AboutPolicy(x.Name), "policy %s will %s at %s; to cancel that, run `petal policy set %[1]s`",
 		x.Name, n.PendingPolicyText(x), n.disks().DeadlineText(x.Due))
@@ -131,7 +128,7 @@ func (n Edit) cancelPendingPolicy(name string) {
 // applyPendingPolicies makes the pending changes whose delay has passed.
 func (n Edit) applyPendingPolicies() {
 	for name, x := range n.pendingPolicies.All() {
-		if !n.Passed(x.Due, n.Now()) {
+		if !x.IsDue(&n.Catalog, n.Now()) {
 			continue
 		}
 		n.pendingPolicies.Remove(name)

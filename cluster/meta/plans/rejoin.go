@@ -92,7 +92,7 @@ func (n Edit) rejoinBackups(disk uuid.ID, former, now *BackupPlan) error {
 		return err
 	}
 	if x.KeepFor < former.KeepFor {
-		x.ExpiryPaused = n.disks().NewDeadline(disks.WeakeningDelay)
+		x.ExpiryPaused = n.disks().NewDelay()
 	}
 	n.backupPlans.Set(x.ID, x)
 	return nil

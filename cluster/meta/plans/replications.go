@@ -29,9 +29,7 @@ type Replication struct {
 	// Class and SealedClass name classes of the other cluster for new replicas. If they are empty, that cluster chooses.
 	Class, SealedClass string
 
-	// Unless NextKeep is 0, it replaces Keep when the deadline NextFrom has passed.
-	NextKeep int
-	NextFrom disks.Deadline
+	NextKeep disks.Pending[int] // a lower Keep; a command sets only To, and 0 means none
 	// Uncounted means that the other cluster has not yet said how many snapshots the replicas hold. Nothing may be sent
 	// until it has, because Keep may be lower.
 	Uncounted bool
@@ -102,7 +100,7 @@ func (n Edit) setReplication(c *metapb.Replication) error {
 	if err := x.check(); err != nil {
 		return err
 	}
-	x.NextFrom, x.Bases = disks.Deadline{}, nil
+	x.NextKeep.Due, x.Bases = disks.Deadline{}, nil
 	for _, id := range x.Disks {
 		d := n.DiskByID(id)
 		if d == nil || d.Trash != nil {
@@ -124,8 +122,8 @@ func (n Edit) setReplication(c *metapb.Replication) error {
 		if slices.Equal(old.To, x.To) && slices.Equal(old.Names, x.Names) {
 			x.Sent, x.SentAt, x.Sending = old.Sent, old.SentAt, old.Sending
 		}
-		if old.NextKeep == x.NextKeep && slices.Equal(old.Disks, x.Disks) { // repeating a request does not restart its delay
-			x.NextFrom = old.NextFrom
+		if old.NextKeep.To == x.NextKeep.To && slices.Equal(old.Disks, x.Disks) { // the request is repeated
+			x.NextKeep = old.NextKeep
 		}
 		x.Bases = append(x.Bases, old.Bases...)
 		n.replications.Remove(old.Disks[0])
@@ -136,20 +134,22 @@ func (n Edit) setReplication(c *metapb.Replication) error {
 	}
 	about := disks.AboutDisk(n.DiskByID(x.Disks[0]))
 	n.Log("snapshot.replication-set", about, "set up the replication of disk %s to %s", about.Name, x.To[0])
-	if x.NextKeep != 0 && x.NextFrom.IsZero() {
-		n.delayNextKeep(x)
+	if x.NextKeep.To != 0 {
+		n.delayKeep(x, x.NextKeep.To, true)
 	}
 	n.replications.Set(x.Disks[0], x)
 	return nil
 }
 
-// delayNextKeep begins the delay after which x.NextKeep applies, and alerts.
-func (n Edit) delayNextKeep(x *Replication) {
+// delayKeep makes a lower Keep pending, and alerts. For same, see disks.Pending.Request.
+func (n Edit) delayKeep(x *Replication, keep int, same bool) {
+	if !x.NextKeep.Request(n.disks(), keep, same) {
+		return
+	}
 	about := disks.AboutDisk(n.DiskByID(x.Disks[0]))
-	x.NextFrom = n.disks().NewDeadline(disks.WeakeningDelay)
 	n.Log(ReplicaRetentionShortened, about,
 		"the replication of disk %s will keep %d snapshots instead of %d from %s; to cancel that, set it again with --keep-last %[3]d",
-		about.Name, x.NextKeep, x.Keep, n.disks().DeadlineText(x.NextFrom))
+		about.Name, keep, x.Keep, n.disks().DeadlineText(x.NextKeep.Due))
 }
 
 // ReplicaRetentionShortened alerts when a replication is asked to keep fewer snapshots.
@@ -157,15 +157,15 @@ const ReplicaRetentionShortened change.EventCode = "snapshot.replica-retention-s
 
 // replicationWaits reports whether a replication has an open deadline.
 func (s *Plans) replicationWaits() bool {
-	return slices.ContainsFunc(s.Replications(), func(x *Replication) bool { return x.NextKeep != 0 })
+	return slices.ContainsFunc(s.Replications(), func(x *Replication) bool { return x.NextKeep.Waits() })
 }
 
 // shortenReplications makes the pending changes whose delay has passed.
 func (n Edit) shortenReplications() {
 	for id, old := range n.replications.All() {
-		if old.NextKeep != 0 && n.Passed(old.NextFrom, n.Now()) {
+		if old.NextKeep.IsDue(&n.Catalog, n.Now()) {
 			x, about := *old, disks.AboutDisk(n.DiskByID(id))
-			x.Keep, x.NextKeep, x.NextFrom = x.NextKeep, 0, disks.Deadline{}
+			x.Keep = x.NextKeep.Take()
 			n.replications.Set(id, &x)
 			n.Log("snapshot.replication-set", about, "the replication of disk %s keeps %d snapshots after the delay", about.Name, x.Keep)
 		}
@@ -190,7 +190,7 @@ func (x *Replication) check() error {
 	case x.Limit != 0 && x.Limit < minReplicateLimit:
 		return change.Refuse(change.ErrInvalid, thing, fmt.Sprintf("the bandwidth limit of %d bytes per second is too low", x.Limit),
 			"give at least 64KiB, such as --limit 50MiB")
-	case x.Keep < 1 || x.Keep > disks.MaxKeep || x.NextKeep < 0 || x.NextKeep > disks.MaxKeep:
+	case x.Keep < 1 || x.Keep > disks.MaxKeep || x.NextKeep.To < 0 || x.NextKeep.To > disks.MaxKeep:
 		return change.Refuse(change.ErrInvalid, thing, fmt.Sprintf("it would keep %d snapshots in the other cluster", x.Keep),
 			fmt.Sprintf("keep 1 to %d", disks.MaxKeep))
 	}
@@ -244,8 +244,9 @@ func (n Edit) noteReplicated(c *metapb.NoteReplicated) error {
 	if c.Held != nil && x.Uncounted {
 		x.Uncounted = false
 		if held := int(min(*c.Held, disks.MaxKeep)); held > x.Keep {
-			x.Keep, x.NextKeep = held, cmp.Or(x.NextKeep, x.Keep)
-			n.delayNextKeep(&x)
+			requested := cmp.Or(x.NextKeep.To, x.Keep)
+			x.Keep = held
+			n.delayKeep(&x, requested, false)
 		}
 	}
 	n.replications.Set(id, &x)
@@ -274,7 +275,7 @@ func (n Edit) unreplicate(disk uuid.ID) {
 func (x *Replication) encode() *metapb.Replication {
 	return &metapb.Replication{Disks: uuid.EncodeAll(x.Disks), Names: x.Names, To: x.To, EncryptedToken: x.Token,
 		EveryS: uint64(x.Every / time.Second), Keep: uint32(x.Keep), Scheme: x.Scheme, Class: x.Class, SealedClass: x.SealedClass,
-		NextKeep: uint32(x.NextKeep), NextFrom: x.NextFrom.Encode(), Uncounted: x.Uncounted, Limit: x.Limit, Now: x.Replicated.encode(),
+		NextKeep: uint32(x.NextKeep.To), NextFrom: x.NextKeep.Due.Encode(), Uncounted: x.Uncounted, Limit: x.Limit, Now: x.Replicated.encode(),
 		Bases: uuid.EncodeAll(x.Bases)}
 }
 
@@ -320,7 +321,7 @@ func replicatedOf(p *metapb.Replicated) (r Replicated, err error) {
 
 func replicationOf(p *metapb.Replication) (*Replication, error) {
 	x := &Replication{Names: p.Names, To: p.To, Token: p.EncryptedToken, Keep: int(p.Keep), Scheme: p.Scheme, Class: p.Class, SealedClass: p.SealedClass,
-		NextKeep: int(p.NextKeep), NextFrom: disks.DecodeDeadline(p.NextFrom), Uncounted: p.Uncounted, Limit: p.Limit,
+		NextKeep: disks.Pending[int]{To: int(p.NextKeep), Due: disks.DecodeDeadline(p.NextFrom)}, Uncounted: p.Uncounted, Limit: p.Limit,
 		Every: time.Duration(min(p.EveryS, uint64(2*maxEvery/time.Second))) * time.Second}
 	var err error
 	if x.Replicated, err = replicatedOf(p.Now); err != nil {
