@@ -80,7 +80,7 @@ func (a classes) checkLeavesClass(ctx context.Context, s *meta.State, member *la
 		if b.OffersSpace() {
 			left -= min(total, b.Capacity)
 		}
-		if used <= left/100*layout.FullPercent+a.api.trash.reclaimable(ctx, s)[b.Class] {
+		if used <= left/100*layout.FullPercent {
 			return nil
 		}
 		kind, why = api.NoSpace, fmt.Sprintf("the class holds %s, and its other bricks have a size of only %s", phrase.Size(used), phrase.Size(left))

@@ -1,14 +1,12 @@
 package admin
 
 import (
-	"maps"
 	"strings"
 	"testing"
 	"testing/synctest"
 
 	"petal/cluster"
 	"petal/cluster/meta"
-	"petal/cluster/meta/disks"
 	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
@@ -28,19 +26,6 @@ func twoClasses(t *testing.T) func(...*metapb.Command) *meta.State {
 	}
 	agree(in("ssd", "ssd", create("fast", 1, "mirror")), in("hdd", "hdd", create("slow", 2, "stripe")), in("ssd", "hdd", create("tiered", 3, "parity:2+1")))
 	return agree
-}
-
-// TestTrashByClass checks that an entry of the trash counts as free space only in the class that holds its data.
-func TestTrashByClass(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		remove := func(name string) *metapb.Command { return meta.Command(&metapb.DeleteDisk{Name: name}) }
-		s := twoClasses(t)(meta.Command(&metapb.SetTrash{KeepS: 3600}), remove("fast"), remove("slow"), remove("tiered"))
-		all := s.Trash()
-		got := reclaimableOf(s, map[*disks.Disk]uint64{all[0]: 1, all[1]: 10, all[2]: 200})
-		if want := map[placement.Class]uint64{"ssd": 2, "hdd": 310}; !maps.Equal(got, want) {
-			t.Errorf("got %v, want %v", got, want)
-		}
-	})
 }
 
 // TestHintNamesFullClass checks that the hint for a copy that does not fit adds a drive to the class that is full.

@@ -140,7 +140,7 @@ func noSpaceForCopy(s *meta.State, source string, to cluster.DiskSpec, free uint
 	return &api.Error{Kind: api.NoSpace,
 		Message: fmt.Sprintf("there is not enough space for a copy of %s: %s have only %s%s left",
 			source, nodes, phrase.Size(free), s.InClass(to.Classes.Shards)),
-		Advice: advice + " (`" + health.BrickAddCommand(s, to.Classes.Shards) + "`), or delete unneeded snapshots or other data"}
+		Advice: advice + " (`" + health.BrickAddCommand(s, to.Classes.Shards) + "`), or delete unneeded snapshots or other data" + orEmptyTrash(s)}
 }
 
 // warnLeftBehind warns about the snapshots and clones that keep their scheme when a disk is rewritten.

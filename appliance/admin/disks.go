@@ -244,7 +244,7 @@ func (a diskService) ChangeDisk(ctx context.Context, name string, c api.DiskChan
 			Why:    "this node cannot reach a majority of the voters, so it accepts no changes",
 			Advice: "see `petal status --cluster`; a majority of the voters must be up and reachable"})
 	}
-	if err := checkClearable(s, d, c); err != nil {
+	if err := cmp.Or(checkClearable(s, d, c), checkPermanent(ctx, s, c.Permanently)); err != nil {
 		return api.Disk{}, err
 	}
 	if c.Size != nil && *c.Size < d.Size && c.Shrink && !c.Force {
@@ -273,7 +273,7 @@ func (a diskService) ChangeDisk(ctx context.Context, name string, c api.DiskChan
 	}
 	change.IfNoGaps = change.ClearLoss && !c.Force
 	before := a.node.State()
-	if c.Size != nil && *c.Size < d.Size && c.Shrink {
+	if c.Size != nil && *c.Size < d.Size && c.Shrink && !c.Permanently {
 		if err := a.api.trash.keepBeforeShrink(ctx, d, *c.Size); err != nil {
 			return api.Disk{}, err
 		}
@@ -333,6 +333,9 @@ func (a diskService) DeleteDisk(ctx context.Context, name string, o api.DeleteDi
 	if d == nil {
 		return apierr.NoDisk(name)
 	}
+	if err := checkPermanent(ctx, before, o.Permanently); err != nil {
+		return err
+	}
 	if err := checkNoExport(a.node.State(), d); err != nil && !o.Snapshots {
 		return err
 	}
@@ -348,8 +351,8 @@ func (a diskService) DeleteDisk(ctx context.Context, name string, o api.DeleteDi
 	if err := a.cancelMove(ctx, d); err != nil {
 		return err
 	}
-	err := a.node.DeleteDisk(meta.BindNames(ctx, d), name, inUse, o.Snapshots)
-	if err := a.commit(ctx, err, "disk deleted", "disk", name, "force", o.Force); err != nil {
+	err := a.node.DiscardDisk(meta.BindNames(ctx, d), name, inUse, o.Snapshots, o.Permanently)
+	if err := a.commit(ctx, err, "disk deleted", "disk", name, "force", o.Force, "permanently", o.Permanently); err != nil {
 		return err
 	}
 	a.api.trash.warnTrashed(ctx, before, d.ID)
@@ -493,7 +496,7 @@ func warnPlacedApart(ctx context.Context, s *meta.State, d *disks.Disk) {
 
 // freeSpace returns how many bytes are available for copying a disk, summed over the nodes that accept new
 // data, in the class in which the data will end up. If the copy has a home, the space is limited by the fullest
-// of the nodes that would hold it. The space of the trash counts as available, because the trash gives way.
+// of the nodes that would hold it.
 func (a diskService) freeSpace(ctx context.Context, s *meta.State, kind placement.Scheme, to cluster.DiskSpec) (free uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, copyingTimeout)
 	defer cancel()
@@ -505,9 +508,8 @@ func (a diskService) freeSpace(ctx context.Context, s *meta.State, kind placemen
 	for _, v := range nodes {
 		free += usableSpace(space[v.ID])
 	}
-	inTrash := a.api.trash.reclaimable(ctx, s)[to.Classes.Shards]
 	if to.Home == 0 {
-		return free + inTrash, nil
+		return free, nil
 	}
 	holders, err := s.HomeHolders(kind.String(), *to.Classes, to.Home, time.Now())
 	for _, id := range holders {
@@ -515,5 +517,5 @@ func (a diskService) freeSpace(ctx context.Context, s *meta.State, kind placemen
 			free = min(free, usableSpace(answer)*uint64(kind.Copies()))
 		}
 	}
-	return free + inTrash, apierr.From(err)
+	return free, apierr.From(err)
 }

@@ -151,21 +151,20 @@ func (a moves) checkDrain(ctx context.Context, s *meta.State, member *layout.Nod
 	}
 	ctx, cancel := context.WithTimeout(ctx, copyingTimeout)
 	defer cancel()
-	inTrash := a.api.trash.reclaimable(ctx, s)
 	for _, class := range s.Classes() {
 		others := health.DestinationsWithout(s, member, class, time.Now())
-		if why := spaceObstacle(member, others, cluster.ClassSpace(ctx, a.node, class), inTrash[class]); why != "" && len(others) > 0 {
+		if why := spaceObstacle(member, others, cluster.ClassSpace(ctx, a.node, class)); why != "" && len(others) > 0 {
 			return &api.Error{Kind: api.NoSpace,
 				Message: fmt.Sprintf("node %q cannot be drained: %s%s", member.Name, why, s.OnClasses(placement.OneClass(class))),
-				Advice:  "add space to the other nodes, add a node (`petal cluster token`), or delete or discard unneeded data"}
+				Advice:  "add space to the other nodes, add a node (`petal cluster token`), or delete or discard unneeded data" + orEmptyTrash(s)}
 		}
 	}
 	return nil
 }
 
 // spaceObstacle returns a message if the other nodes lack the space for a node's data. It returns "" if they
-// have enough, or if some node has not reported its space. inTrash is the space that the trash would give up.
-func spaceObstacle(member *layout.Node, destinations []*layout.Node, space map[placement.NodeID]query.CopyProgress, inTrash uint64) string {
+// have enough, or if some node has not reported its space.
+func spaceObstacle(member *layout.Node, destinations []*layout.Node, space map[placement.NodeID]query.CopyProgress) string {
 	own, known := space[member.ID]
 	var free uint64
 	var names []string
@@ -175,7 +174,7 @@ func spaceObstacle(member *layout.Node, destinations []*layout.Node, space map[p
 		known = known && ok
 		free += usableSpace(c)
 	}
-	if !known || own.Used <= free+inTrash {
+	if !known || own.Used <= free {
 		return ""
 	}
 	return fmt.Sprintf("it holds %s, but only %s is free on %s", phrase.Size(own.Used), phrase.Size(free), phrase.Some(names))

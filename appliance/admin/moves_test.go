@@ -66,18 +66,15 @@ func TestSpaceObstacle(t *testing.T) {
 	member, others := &layout.Node{ID: 1, Name: "n1"}, []*layout.Node{{ID: 2, Name: "n2"}, {ID: 3, Name: "n3"}}
 	space := map[placement.NodeID]query.CopyProgress{1: {Used: 100 << 30}, 2: {Available: 60 << 30, Total: 200 << 30},
 		3: {Available: 60 << 30, Total: 200 << 30}}
-	if why := spaceObstacle(member, others, space, 0); why != "" {
+	if why := spaceObstacle(member, others, space); why != "" {
 		t.Errorf("100 GiB into 2 x 50: %q", why)
 	}
 	space[1] = query.CopyProgress{Used: 101 << 30}
-	if why := spaceObstacle(member, others, space, 1<<30); why != "" {
-		t.Errorf("with space in the trash: %s", why)
-	}
-	if why := spaceObstacle(member, others, space, 0); why != "it holds 101 GiB, but only 100 GiB is free on n2 and n3" {
+	if why := spaceObstacle(member, others, space); why != "it holds 101 GiB, but only 100 GiB is free on n2 and n3" {
 		t.Errorf("101 GiB into 2 x 50: %q", why)
 	}
 	delete(space, 3)
-	if why := spaceObstacle(member, others, space, 0); why != "" {
+	if why := spaceObstacle(member, others, space); why != "" {
 		t.Errorf("with a missing report: %q", why)
 	}
 }

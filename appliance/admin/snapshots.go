@@ -207,6 +207,9 @@ func (a snapshots) RollBack(ctx context.Context, disk string, r api.Rollback) (a
 	if d == nil {
 		return api.Disk{}, apierr.NoDisk(disk)
 	}
+	if err := checkPermanent(ctx, state, r.Permanently); err != nil {
+		return api.Disk{}, err
+	}
 	ctx = meta.BindNames(ctx, d)
 	x := state.Snapshot(d.ID, r.Snapshot)
 	if x != nil { // another one may take its name during the wait for hosts
@@ -232,7 +235,7 @@ func (a snapshots) RollBack(ctx context.Context, disk string, r api.Rollback) (a
 			return api.Disk{}, apierr.From(err)
 		}
 	}
-	if err := a.rollBack(ctx, d, cluster.CutDisk{Disk: disk, Snapshot: r.KeepAs, BackTo: r.Snapshot}, r.Force); err != nil {
+	if err := a.rollBack(ctx, d, cluster.CutDisk{Disk: disk, Snapshot: r.KeepAs, BackTo: r.Snapshot, Permanently: r.Permanently}, r.Force); err != nil {
 		return api.Disk{}, err
 	}
 	a.log.Info("disk rolled back", "disk", disk, "snapshot", r.Snapshot, "kept as", r.KeepAs, "force", r.Force)

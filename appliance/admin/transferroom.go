@@ -32,7 +32,7 @@ func (a *core) checkRoom(ctx context.Context, x transfer.Demand) error {
 	has := func(room uint64) string {
 		return fmt.Sprintf("the drives have room for %s%s", phrase.Size(room), s.InClass(x.Classes.Shards))
 	}
-	advice := "add a drive (`" + health.BrickAddCommand(s, x.Classes.Shards) + "`), or delete unneeded snapshots or other data"
+	advice := "add a drive (`" + health.BrickAddCommand(s, x.Classes.Shards) + "`), or delete unneeded snapshots or other data" + orEmptyTrash(s)
 	if certain && x.Bytes > room {
 		if soon := room + a.beingFreed(ctx); x.Bytes > soon {
 			return &api.Error{Kind: api.NoSpace, Message: fmt.Sprintf("%sit needs at least %s, and %s", start, phrase.Size(x.Bytes), has(soon)),
@@ -52,18 +52,17 @@ func (a *core) checkRoom(ctx context.Context, x transfer.Demand) error {
 	return nil
 }
 
-// roomFor estimates how many bytes of data fit into the scheme and the classes of x. It includes the trash.
+// roomFor estimates how many bytes of data fit into the scheme and the classes of x.
 // certain is false if a node has not answered, or if too few nodes accept data.
 func (a *core) roomFor(ctx context.Context, x transfer.Demand) (room uint64, certain bool) {
 	s, class := a.node.State(), x.Classes.Shards
-	nodes := len(newDiskNodes(s, class, time.Now()))
-	if nodes < x.Scheme.Width() {
+	if len(newDiskNodes(s, class, time.Now())) < x.Scheme.Width() {
 		return 0, false
 	}
 	asking, cancel := context.WithTimeout(ctx, copyingTimeout)
 	defer cancel()
 	space := cluster.ClassSpace(asking, a.node, class)
-	room = roomAt(space, x.Scheme, a.api.trash.reclaimable(ctx, s)[class]/uint64(nodes))
+	room = roomAt(space, x.Scheme)
 	certain = !slices.ContainsFunc(s.DataNodes(), func(v *layout.Node) bool {
 		_, answered := space[v.ID]
 		return !answered
@@ -84,12 +83,12 @@ func (a *core) beingFreed(ctx context.Context) (bytes uint64) {
 	return bytes
 }
 
-// roomAt returns how many bytes of data fit on some nodes, if each of them gains the given bytes. A node holds at most one copy of a block.
-func roomAt(space map[placement.NodeID]query.CopyProgress, kind placement.Scheme, gain uint64) uint64 {
+// roomAt returns how many bytes of data fit on some nodes. A node holds at most one copy of a block.
+func roomAt(space map[placement.NodeID]query.CopyProgress, kind placement.Scheme) uint64 {
 	var free []uint64
 	for _, answer := range space {
 		if answer.Total > 0 {
-			free = append(free, usableSpace(answer)+gain)
+			free = append(free, usableSpace(answer))
 		}
 	}
 	return kind.Capacity(free)

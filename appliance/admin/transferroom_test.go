@@ -138,7 +138,7 @@ func TestOverrunPauses(t *testing.T) {
 func TestRoomOfUnequalNodes(t *testing.T) {
 	mirror, _ := placement.ParseScheme("mirror")
 	space := map[placement.NodeID]query.CopyProgress{1: {Available: 11 << 40, Total: 20 << 40}, 2: {Available: 3 << 40, Total: 20 << 40}}
-	if room := roomAt(space, mirror, 0); room != 2<<40 {
+	if room := roomAt(space, mirror); room != 2<<40 {
 		t.Errorf("10 TiB and 2 TiB have room for a mirror of %d bytes", room)
 	}
 }

@@ -8,14 +8,15 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/appliance/api/server"
 	"petal/appliance/apierr"
 	"petal/appliance/health"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
-	"petal/placement"
 )
 
 // trash lists, restores and deletes the entries of the trash.
@@ -53,27 +54,6 @@ func (a trash) sizes(ctx context.Context, s *meta.State) map[*disks.Disk]uint64 
 		out[all[i]] = size
 	}
 	return out
-}
-
-// reclaimable estimates the bytes on all bricks of each class that the trash gives up when other data needs them.
-func (a trash) reclaimable(ctx context.Context, s *meta.State) map[placement.Class]uint64 {
-	return reclaimableOf(s, a.sizes(ctx, s))
-}
-
-// reclaimableOf is reclaimable for entries of known sizes. It assumes that all data of a parity disk is sealed.
-func reclaimableOf(s *meta.State, sizes map[*disks.Disk]uint64) map[placement.Class]uint64 {
-	bytes := map[placement.Class]uint64{}
-	for d, size := range sizes {
-		g := s.PlacementOf(d.Family)
-		switch k, m := g.Scheme.Shards(); {
-		case !s.Removable(d):
-		case k > 0:
-			bytes[g.Classes.Shards] += size / uint64(k) * uint64(k+m)
-		default:
-			bytes[g.Classes.Copies] += size * uint64(g.Scheme.Copies())
-		}
-	}
-	return bytes
 }
 
 func (a trash) SetTrash(ctx context.Context, c api.TrashChange) (api.Trash, error) {
@@ -197,6 +177,27 @@ func (a trash) EmptyTrash(ctx context.Context, entry string) (api.Emptied, error
 			phrase.Pick(len(locked), "stays", "stay"), phrase.Pick(len(locked), "its", "their")))
 	}
 	return out, nil
+}
+
+// orEmptyTrash returns the end of a hint about a lack of space, or "" if the trash has nothing to give up.
+func orEmptyTrash(s *meta.State) string {
+	if !slices.ContainsFunc(s.Trash(), s.Removable) {
+		return ""
+	}
+	return "; deleted disks keep their space until they expire, or an admin runs `petal disk trash empty`"
+}
+
+// checkPermanent refuses a request to bypass the trash, unless it has come through the admin socket. A token could otherwise do at
+// once what turning the trash off allows only after disks.WeakeningDelay.
+func checkPermanent(ctx context.Context, s *meta.State, permanently bool) error {
+	switch {
+	case !permanently:
+		return nil
+	case !server.OnSocket(ctx):
+		return &api.Error{Kind: api.Forbidden, Message: "the trash can be bypassed only on a node itself",
+			Advice: "omit --permanently, or run the command as root on a node"}
+	}
+	return apierr.From(s.CheckSupported(change.TrashRules))
 }
 
 // keepBeforeShrink puts the present contents of a disk into the trash if the trash is on. It skips a shrink that

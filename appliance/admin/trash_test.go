@@ -83,3 +83,23 @@ func TestRestoreBeyondPrefix(t *testing.T) {
 		t.Errorf("the rules are %+v, and the warnings %q (error: %v)", g, x.warnings, err)
 	}
 }
+
+// TestNoTokenBypassesTheTrash checks that not even an admin's token deletes, rolls back or shrinks a disk permanently.
+func TestNoTokenBypassesTheTrash(t *testing.T) {
+	testenv.PastLoss(t)
+	x, ctx := newExportedCopy(t), t.Context()
+	succeeds(t)(nil, x.node.Submit(ctx, &metapb.SetTrash{KeepS: 3600}))
+	c, before := remoteClient(t, x.core, api.NewAccess{Name: "stolen", Role: api.Admin}), x.disk()
+	for what, err := range map[string]error{
+		"rollback": errorOf(c.RollBack(ctx, "copy", api.Rollback{Snapshot: "one", Permanently: true})),
+		"shrink":   errorOf(c.ChangeDisk(ctx, "copy", api.DiskChange{Size: new(uint64(4096)), Shrink: true, Permanently: true})),
+		"deletion": c.DeleteDisk(ctx, "copy", api.DeleteDisk{Snapshots: true, Permanently: true}),
+	} {
+		if !api.IsKind(err, api.Forbidden) {
+			t.Errorf("a permanent %s: %v", what, err)
+		}
+	}
+	if x.disk() != before {
+		t.Errorf("the disk has changed to %+v", x.disk())
+	}
+}

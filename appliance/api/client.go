@@ -244,7 +244,11 @@ func (c *Client) ChangeDisk(ctx context.Context, name string, change DiskChange)
 
 // DeleteDisk deletes a disk, or moves it into the trash if that is on. It refuses a disk that sessions use, unless d.Force is set.
 func (c *Client) DeleteDisk(ctx context.Context, name string, d DeleteDisk) error {
-	return c.call(ctx, "DELETE", fmt.Sprintf("%s?force=%t&snapshots=%t", diskPath(name), d.Force, d.Snapshots), nil, nil)
+	path := fmt.Sprintf("%s?force=%t&snapshots=%t", diskPath(name), d.Force, d.Snapshots)
+	if d.Permanently {
+		path += "&permanently=true"
+	}
+	return c.call(ctx, "DELETE", path, nil, nil)
 }
 
 // Targets lists the targets, sorted by name.

@@ -57,8 +57,10 @@ type NewSnapshots struct {
 // Rollback is a request to restore a disk to a snapshot.
 type Rollback struct {
 	Snapshot string `json:"snapshot" scope:"-" doc:"name of the snapshot"`
-	KeepAs   string `json:"keep_as,omitempty" scope:"-" doc:"save the current contents as a snapshot with this name; default: discard them"`
+	KeepAs   string `json:"keep_as,omitempty" scope:"-" doc:"save the current contents as a snapshot with this name; default: they go into the trash"`
 	Force    bool   `json:"force,omitempty" doc:"roll back even if initiators use the disk"`
+
+	Permanently bool `json:"permanently,omitempty" doc:"bypass the trash; only on the admin socket"`
 }
 
 // SnapshotService manages snapshots.

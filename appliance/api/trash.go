@@ -14,8 +14,8 @@ type Trash struct {
 
 	Entries int    `json:"entries"`
 	Used    uint64 `json:"used" doc:"bytes of data that only the trash holds, not counting redundancy; an estimate"`
-	Locked  uint64 `json:"locked" doc:"the part of used that belongs to entries with locked snapshots, and does not give way"`
-	GaveWay uint64 `json:"gave_way" doc:"entries that have ever been deleted early because a brick was short of space"`
+	Locked  uint64 `json:"locked" doc:"the part of used that belongs to entries with locked snapshots, and cannot be deleted early"`
+	GaveWay uint64 `json:"gave_way" doc:"entries that petal 0.3 or 0.4 has deleted early because a brick was short of space"`
 }
 
 // PendingKeep is a change of Trash.Keep that takes effect later.

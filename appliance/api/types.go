@@ -157,13 +157,15 @@ func (d Disk) Follows() bool { return d.Labels[HomeLabel] == FollowHome }
 type DeleteDisk struct {
 	Force     bool `query:"force" doc:"delete it even if initiators use it"`
 	Snapshots bool `query:"snapshots" doc:"delete its snapshots, too"`
+
+	Permanently bool `query:"permanently" doc:"bypass the trash; only on the admin socket"`
 }
 
 // DiskChange changes the settings whose fields are not nil.
 type DiskChange struct {
 	Name      *string `json:"name,omitempty" scope:"disk" doc:"a new name; the disk keeps its identity, LUNs and targets"`
 	Size      *uint64 `json:"size,omitempty" doc:"bytes"`
-	Shrink    bool    `json:"shrink,omitempty" doc:"allow a smaller size; the data beyond it is lost"`
+	Shrink    bool    `json:"shrink,omitempty" doc:"allow a smaller size; the earlier contents go into the trash"`
 	Force     bool    `json:"force,omitempty" doc:"shrink it even if initiators use it; with clear_loss, let hosts read zeros, or overwritten or discarded data, in the lost blocks"`
 	WriteBack *bool   `json:"write_back,omitempty"`
 	ReadOnly  *bool   `json:"read_only,omitempty"`
@@ -181,6 +183,8 @@ type DiskChange struct {
 	Sender *string `json:"sender,omitempty" scope:"cluster" doc:"name of the token with the role replica that may update the replica; empty: none"`
 
 	Labels *LabelsChange `json:"labels,omitempty"`
+
+	Permanently bool `json:"permanently,omitempty" doc:"with shrink, bypass the trash; only on the admin socket"`
 }
 
 // LUN is a disk in a target.

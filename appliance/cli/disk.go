@@ -160,8 +160,8 @@ moment as the name.`,
 
 var diskDeleteCommand = spec{
 	name: "delete", usage: "delete a disk and all its data", args: "NAME",
-	description: `If the trash is on, "petal disk trash restore" brings the disk back for a limited time.
-Otherwise this cannot be undone. The target that was created for the disk is deleted too,
+	description: `The disk goes into the trash, and keeps its space there. "petal disk trash restore" brings
+it back, usually for 24 hours. The target that was created for the disk is deleted too,
 unless it is also used for something else. Clones of the disk are not affected. A disk
 that has snapshots is deleted only with --snapshots, unless policies have taken them all.
 
@@ -172,9 +172,11 @@ same name, it gets a different LUN, so that those hosts cannot mistake it for th
 	flags: nodeFlags(
 		&cli.BoolFlag{Name: "force", Usage: "delete it even while it is in use"},
 		&cli.BoolFlag{Name: "snapshots", Usage: "also delete its snapshots"},
+		permanentlyFlag(),
 	),
 	run: func(c *call) error {
-		err := c.node().DeleteDisk(c.ctx(), c.arg(0), api.DeleteDisk{Force: c.Bool("force"), Snapshots: c.Bool("snapshots")})
+		options := api.DeleteDisk{Force: c.Bool("force"), Snapshots: c.Bool("snapshots"), Permanently: c.Bool("permanently")}
+		err := c.node().DeleteDisk(c.ctx(), c.arg(0), options)
 		return c.done("deleted", c.arg(0), err)
 	},
 }

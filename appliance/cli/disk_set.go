@@ -180,8 +180,9 @@ Initiators are notified immediately (CAPACITY DATA HAS CHANGED), but most use th
 size only after a rescan, such as "petal attach DISK --grow" on Linux. Then grow the
 partition and the file system on the host.`,
 	flags: nodeFlags(
-		&cli.BoolFlag{Name: "shrink", Usage: "allow a smaller SIZE; the data beyond it is lost, unless the trash is on"},
+		&cli.BoolFlag{Name: "shrink", Usage: "allow a smaller SIZE; the earlier contents go into the trash"},
 		&cli.BoolFlag{Name: "force", Usage: "shrink it even if initiators use it"},
+		permanentlyFlag(),
 	),
 	run: runDiskResize,
 }
@@ -205,7 +206,8 @@ func runDiskResize(c *call) error {
 	} else if more {
 		bytes += old.Size
 	}
-	d, err := node.ChangeDisk(c.ctx(), c.arg(0), api.DiskChange{Size: &bytes, Shrink: c.Bool("shrink"), Force: c.Bool("force")})
+	change := api.DiskChange{Size: &bytes, Shrink: c.Bool("shrink"), Force: c.Bool("force"), Permanently: c.Bool("permanently")}
+	d, err := node.ChangeDisk(c.ctx(), c.arg(0), change)
 	return show(c, d, err, func(w io.Writer, d api.Disk) { showResize(w, d, old.Size) })
 }
 

@@ -56,8 +56,8 @@ To end the export, run "petal disk delete NEW". The snapshot remains.`,
 
 var snapshotRollbackCommand = spec{
 	name: "rollback", usage: "restore a disk to the state of a snapshot", args: "DISK@NAME",
-	description: `The disk gets the contents and the size of the snapshot. All later writes are lost,
-unless --keep-as saves them in another snapshot, or the trash is on. All snapshots remain,
+	description: `The disk gets the contents and the size of the snapshot. Its present contents go into
+the trash, unless --keep-as saves them in another snapshot. All snapshots remain,
 including later ones. At a terminal the command asks for confirmation.
 
 First unmount the disk on its hosts and log them out. While a host is logged in at any
@@ -66,6 +66,7 @@ caches parts of the newer contents, and would corrupt the file system.`,
 	flags: nodeFlags(
 		&cli.StringFlag{Name: "keep-as", Usage: "save the current contents as the snapshot DISK@`NAME`"},
 		&cli.BoolFlag{Name: "force", Usage: "roll back even while hosts are logged in to the disk"},
+		permanentlyFlag(),
 		&cli.BoolFlag{Name: "yes", Usage: "do not ask"},
 	),
 	run: runSnapshotRollback,
@@ -88,7 +89,7 @@ func runSnapshotRollback(c *call) error {
 		what := "is lost"
 		if keep != "" {
 			what = "is kept as " + disk + "@" + keep
-		} else if trash, err := node.Trash(c.ctx()); err == nil && trash.Keep > 0 {
+		} else if trash, err := node.Trash(c.ctx()); err == nil && trash.Keep > 0 && !c.Bool("permanently") {
 			what = "is kept in the trash for " + formatSeconds(trash.Keep)
 		}
 		if !c.confirm(fmt.Sprintf("Disk %s will be restored to its state of %s ago. Data written since then %s.\n"+
@@ -96,7 +97,7 @@ func runSnapshotRollback(c *call) error {
 			return config.WithHint(errors.New("petal snapshot rollback: nothing was changed"), "--yes skips the question")
 		}
 	}
-	d, err := node.RollBack(c.ctx(), disk, api.Rollback{Snapshot: name, KeepAs: keep, Force: c.Bool("force")})
+	d, err := node.RollBack(c.ctx(), disk, api.Rollback{Snapshot: name, KeepAs: keep, Force: c.Bool("force"), Permanently: c.Bool("permanently")})
 	return show(c, d, err, func(w io.Writer, _ api.Disk) {
 		fmt.Fprintf(w, "%s has the contents of %s@%s\n", disk, disk, name)
 		if keep != "" {

@@ -17,10 +17,14 @@ import (
 var trashCommand = group("trash", "restore deleted disks, and undo rollbacks and shrinks",
 	trashListCommand, trashRestoreCommand, trashEmptyCommand, trashSetCommand)
 
+func permanentlyFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "permanently", Usage: "bypass the trash, so that this cannot be undone; only as root on a node"}
+}
+
 var trashListCommand = spec{
 	name: "list", usage: "list the entries of the trash, oldest first",
-	description: `USED is the data that only the entry holds. When a drive is 90% full, the oldest entries
-are deleted early, unless they have locked snapshots.`,
+	description: `USED is the data that only the entry holds. An entry keeps its space until it
+expires, even if a drive is full.`,
 	flags: nodeFlags(), run: runTrashList,
 }
 
@@ -81,8 +85,8 @@ var trashRestoreCommand = spec{
 	description: `ENTRY is a name from "petal disk trash list", such as data~3. The name of the disk is enough if
 the trash has only one entry of that disk.
 
-A deleted disk returns with its identity and its snapshots. Its policies protect it again, but
-it is in no other schedule, replication or backup plan. It is exported only with --host.
+A deleted disk returns with its identity and its snapshots, and to its policies, schedules,
+backup plans and replication. It is exported only with --host.
 
 The contents before a rollback or a shrink return as a snapshot of the disk, to which you
 can then roll back. The present contents of the disk do not change. With --as, they return
@@ -100,7 +104,7 @@ as a separate disk. That can require --host if the disk's access rules have chan
 		if x.Snapshot != "" {
 			return c.line(x, err, "restored snapshot %s@%s; `petal snapshot rollback %[1]s@%[2]s` returns the disk to it", x.Disk, x.Snapshot)
 		}
-		if err := c.line(x, err, "restored disk %s; it is in no schedule, replication or backup plan, except those of policies", x.Disk); err != nil {
+		if err := c.line(x, err, "restored disk %s", x.Disk); err != nil {
 			return err
 		}
 		c.sayHowToReach(host, x.Disk)

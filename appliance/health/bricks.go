@@ -162,6 +162,10 @@ func freeSpace(s *meta.State, id placement.NodeID, brick uint32) api.Fix {
 	if len(s.Classes()) > 1 {
 		others = "delete disks or snapshots of this class, discard their unused blocks on hosts, move a disk to another class (`petal disk set`), "
 	}
+	for range s.RemovableOn(placement.Brick{Server: id, Number: brick}) {
+		others = "empty the trash, whose entries keep their space (`petal disk trash list`, `petal disk trash empty`), " + others
+		break
+	}
 	add.Description = others + "or " + add.Description
 	return add
 }

@@ -32,3 +32,18 @@ func TestTrashConditions(t *testing.T) {
 		}
 	})
 }
+
+// TestFillingBrickNamesTheTrash checks that the fix for a brick that fills up mentions the trash if, and only if, that uses the brick.
+func TestFillingBrickNamesTheTrash(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agree := agreeing(t)
+		names := func(s *meta.State) bool {
+			return strings.Contains(fmt.Sprint(problemsWith(s, brickFilling)), "petal disk trash empty")
+		}
+		before := agree(start(1), meta.Command(&metapb.SetTrash{KeepS: 3600}), create("one", 1, "stripe"),
+			meta.Command(&metapb.BrickSpace{Node: 1, Incarnation: 1, FullPercent: 80, Bytes: 1 << 30}))
+		if after := agree(meta.Command(&metapb.DeleteDisk{Name: "one"})); names(before) || !names(after) {
+			t.Errorf("the trash is named before the deletion: %v, and after it: %v", names(before), names(after))
+		}
+	})
+}

@@ -25,9 +25,9 @@ func TestWhatDestroysNeedsItsName(t *testing.T) {
 	s := newSite(t)
 	s.Lists.Target = api.Target{Name: "t", LUNs: []api.LUN{{Number: 3, Disk: "data"}}}
 	for _, c := range []struct{ form, name, want string }{
-		{"delete-disk?disk=data", "data", "delete data {false false}"},
+		{"delete-disk?disk=data", "data", "delete data {false false false}"},
 		{"delete-snapshot?snapshot=data@old", "data@old", "delete data old"},
-		{"roll-back?snapshot=data@old", "data", "roll back data {old  false}"},
+		{"roll-back?snapshot=data@old", "data", "roll back data {old  false false}"},
 		{"unmap-lun?target=t&lun=3", "data", "unmap t 3 false"},
 		{"resize-disk?disk=data", "data", "resize data 1048576 true"},
 	} {
@@ -120,7 +120,7 @@ func TestResultForEachRow(t *testing.T) {
 	for _, text := range []string{"Delete 2 disks: 1 done, 1 refused", "There is no disk", "Disk data was deleted."} {
 		s.expect(w, 200, text)
 	}
-	s.changed("delete data {false false}")
+	s.changed("delete data {false false false}")
 }
 
 // TestFormsKnowTheTrash checks that the forms say that data is lost only if the trash is off.

@@ -5,7 +5,6 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/health"
-	"petal/cluster/phrase"
 )
 
 var trashTable = table[api.TrashEntry]{
@@ -43,10 +42,9 @@ func trashPage(v *view) page {
 		next := orZero(t.Next)
 		settings.show("Trash", []piece{message(keep(t.Keep)), pieceIf(t.Next != nil, hint("From "+when(next.From)+": "+keep(next.Keep)))},
 			formButton("Change", "set-trash")).
-			add("Holds", size(t.Used)+textIf(t.Locked > 0, ", of which "+size(t.Locked)+" is locked")).
-			add("Deleted early", textIf(t.GaveWay > 0, phrase.Count(t.GaveWay, "entry")+", because a drive was short of space"))
+			add("Holds", size(t.Used)+textIf(t.Locked > 0, ", of which "+size(t.Locked)+" is locked"))
 	}
 	return cardsPage("Trash", "The trash keeps deleted disks, and the contents of disks before a rollback or a shrink. "+
-		"Entries that are not locked give way when space runs short.",
+		"An entry keeps its space until it expires or is deleted, even if a drive is full.",
 		[]card{trashTable.list(v).titled("Entries", formButton("Empty the trash", "empty-trash")), settings})
 }

@@ -289,7 +289,7 @@ func requests() []invocation {
 		{"Sealing", []any{"data"}, aSealing},
 		{"Moves", nil, someMoves},
 		{"DeleteDisk", []any{"data", api.DeleteDisk{Force: true}}, nil},
-		{"DeleteDisk", []any{"data", api.DeleteDisk{Snapshots: true}}, nil},
+		{"DeleteDisk", []any{"data", api.DeleteDisk{Snapshots: true, Permanently: true}}, nil},
 		{"FindSnapshots", []any{api.SnapshotSearch{Name: aSnapshot.Name, Cut: aSnapshot.Cut}}, []api.Snapshot{aSnapshot}},
 		{"Snapshots", []any{""}, []api.Snapshot{aSnapshot}},
 		{"Snapshots", []any{odd}, []api.Snapshot{aSnapshot}},

@@ -82,6 +82,9 @@ func newDiskFields(none string, own ...field) []field {
 			help: "Only for the scheme stripe. A crash loses the writes that hosts have not flushed."})
 }
 
+// throughTrash leaves out the field that bypasses the trash, which the API accepts only on the admin socket.
+var throughTrash = map[string]string{"permanently": ""}
+
 var (
 	openField  = field{key: "open", label: "Open to every host", rare: true}
 	afterADisk = []Link{{"Take snapshots on a schedule", "do/set-schedule?name={name}&disk={name}"}}
@@ -111,6 +114,7 @@ var diskRows = []row{
 		fields: []field{{key: "size", label: "New size", help: "Such as 200 GiB.", required: true, blocks: true},
 			{key: "shrink", label: "Allow a smaller size", help: "All data beyond the new size is {fate}.", confirms: true},
 			{key: "force", label: "Shrink it even if hosts use it", rare: true}},
+		fixed: throughTrash,
 		report: reporting(func(f *Form, d api.Disk, r *Result) {
 			r.Done = f.expand("The size of disk {disk} is now ") + phrase.Size(d.Size) + "."
 			if f.value("shrink") == "" {
@@ -177,7 +181,7 @@ var diskRows = []row{
 	{name: "delete-disk", route: "DELETE /v1/disks/{name}", label: "Delete", title: "Delete {disk}", primary: true,
 		command: "petal disk delete {disk}", confirm: "{disk}", about: "This deletes {disk} ({.size}).\nAll data is {fate}. Clones keep their data.",
 		fields: []field{{key: "snapshots", label: "With its snapshots", help: "A disk that has snapshots is deleted only if this is ticked."}, forceField},
-		done:   "Disk {disk} was deleted.", next: "disks"},
+		fixed:  throughTrash, done: "Disk {disk} was deleted.", next: "disks"},
 }
 
 var snapshotRows = []row{
@@ -215,7 +219,7 @@ var snapshotRows = []row{
 			"No host may have the disk mounted, not even one that has lost its connection.",
 		fields: []field{{key: "keep_as", label: "Name for a snapshot of the present contents",
 			help: "If empty, the present contents are {fate}."}, forceField},
-		done: "Disk {.disk} was rolled back to {.name}."},
+		fixed: throughTrash, done: "Disk {.disk} was rolled back to {.name}."},
 	{name: "lock-snapshot", route: "PUT /v1/disks/{name}/snapshots/{snapshot}/lock", label: "Lock", title: "Lock {snapshot}",
 		command: "petal snapshot lock {snapshot}", confirm: "{snapshot}",
 		about:  "Until the lock ends, nobody can delete the snapshot or shorten the lock, not even an admin, and its space stays in use.",
@@ -285,7 +289,7 @@ func rarely(f field) field {
 var trashRows = []row{
 	{name: "restore-disk", route: "POST /v1/trash/entries/{name}/restore", label: "Restore", title: "Restore {entry}", primary: true,
 		command: "petal disk trash restore {entry}",
-		about: "A deleted disk returns with its data and its snapshots. " +
+		about: "A deleted disk returns with its data, its snapshots and its plans. " +
 			"The contents before a rollback or a shrink return as a snapshot of their disk, unless you enter a name.",
 		fields: []field{{key: "as", label: "Name of the restored disk", help: "If empty, it gets its former name."},
 			hostField("the disk is not exported")},

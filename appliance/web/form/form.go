@@ -322,7 +322,7 @@ func (f *Form) fate() string {
 	f.note(err)
 	space, _ := answer.(map[string]any)
 	if keep := (field{kind: duration}).format(tree(space).at("trash.keep_seconds")); keep != nil {
-		return "kept in the trash for " + keep[0] + " (less if space runs short)"
+		return "kept in the trash for " + keep[0] + ", and keeps its space meanwhile"
 	}
 	return "permanently lost"
 }

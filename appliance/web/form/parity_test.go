@@ -37,6 +37,10 @@ var withoutForm = map[string]string{
 
 	"PATCH /v1/backup-stores/{name} held_keys": "the command derives them from a private key, which should not leave its machine",
 
+	"DELETE /v1/disks/{name} permanently":        "on the admin socket only",
+	"PATCH /v1/disks/{name} permanently":         "on the admin socket only",
+	"POST /v1/disks/{name}/rollback permanently": "on the admin socket only",
+
 	"PUT /v1/backup-plans delete_now": "on the admin socket only",
 	"PUT /v1/policies delete_now":     "on the admin socket only",
 	"PUT /v1/replications delete_now": "on the admin socket only",
