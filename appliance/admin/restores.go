@@ -10,19 +10,16 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"petal/appliance/api"
 	"petal/appliance/apierr"
 	"petal/appliance/backup"
 	"petal/appliance/health"
+	"petal/appliance/stream"
 	"petal/appliance/transfer"
-	"petal/cluster"
 	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
-	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/meta/plans"
 	"petal/placement"
@@ -102,7 +99,13 @@ func (a restores) StartRestore(ctx context.Context, n api.NewRestore) (api.Backu
 	s := a.node.State()
 	x := &plans.Restore{Name: n.Name, Store: n.Store, Origin: b.Origin, SourceID: b.DiskID, Source: b.Disk, Backup: b.ID, Cut: b.Cut, Taken: b.Created,
 		Salvage: n.Salvage}
-	home, err := a.setDisk(ctx, s, x, n.RestoredDisk, b)
+	var original *api.RestoredDisk
+	if !n.DefaultSettings {
+		if original, err = originalOf(ctx, s, store, b, key); err != nil {
+			return api.BackupRestore{}, storeError(err)
+		}
+	}
+	home, err := a.setDisk(ctx, s, x, n.RestoredDisk, original, b)
 	if err != nil {
 		return api.BackupRestore{}, err
 	}
@@ -175,8 +178,23 @@ func chooseBackup(ctx context.Context, s *meta.State, store storeReader, n api.N
 	return b, key, err
 }
 
+// originalOf returns the settings of the disk that was backed up, or nil. If the backup lacks them, the disk may still exist.
+func originalOf(ctx context.Context, s *meta.State, store storeReader, b backup.Backup, key backup.Key) (*api.RestoredDisk, error) {
+	reading, cancel := context.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+	if settings, err := store.DiskSettings(reading, b, key.Keys()); settings != nil || err != nil {
+		return settings, err
+	}
+	if id, err := transfer.ParseDiskID(b.DiskID); err == nil && s.DiskByID(id) != nil {
+		return new(transfer.SettingsOf(s, s.DiskByID(id))), nil
+	}
+	api.Warn(ctx, transfer.NoSettings)
+	return nil, nil
+}
+
 // setDisk fills in the new disk of a restore, and returns its home. A restore that is resumed keeps its settings.
-func (a restores) setDisk(ctx context.Context, s *meta.State, x *plans.Restore, d api.RestoredDisk, b backup.Backup) (home placement.NodeID, err error) {
+func (a restores) setDisk(ctx context.Context, s *meta.State, x *plans.Restore, d api.RestoredDisk, original *api.RestoredDisk, b backup.Backup,
+) (home placement.NodeID, err error) {
 	old := s.RestoreOf(x.Name)
 	resumes := old != nil && old.Unfinished() && old.Backup == x.Backup
 	if named := s.Disk(x.Name); named != nil && (!resumes || named.ID != old.Disk) {
@@ -210,12 +228,15 @@ func (a restores) setDisk(ctx context.Context, s *meta.State, x *plans.Restore, 
 	if err := transfer.CheckDiskID(s, cmp.Or(temporary, &disks.Disk{}).Name, x.Disk); err != nil {
 		return 0, err
 	}
-	return a.setSettings(ctx, s, x, d, b)
+	d, like := transfer.Inherit(d, original)
+	asked := stream.Layout{Scheme: d.Scheme, Class: d.Class, SealedClass: d.SealedClass, Home: d.Home}
+	return a.setSettings(ctx, s, x, d, a.api.diskService.inheritLayout(ctx, x.Name, asked, like), b)
 }
 
-// setSettings copies the settings of a request to x, and checks them by creating such a disk in a copy of the state.
-func (a restores) setSettings(ctx context.Context, s *meta.State, x *plans.Restore, d api.RestoredDisk, b backup.Backup) (home placement.NodeID, err error) {
-	x.Scheme, x.Class, x.SealedClass, x.Home = d.Scheme, d.Class, d.SealedClass, d.Home
+// setSettings copies the settings and the layout of a new disk to x, and checks them by creating such a disk in a copy of the state.
+func (a restores) setSettings(ctx context.Context, s *meta.State, x *plans.Restore, d api.RestoredDisk, l stream.Layout, b backup.Backup,
+) (home placement.NodeID, err error) {
+	x.Scheme, x.Class, x.SealedClass, x.Home = l.Scheme, l.Class, l.SealedClass, l.Home
 	x.WriteBack, x.ReadOnly, x.ByMap = d.WriteBack, d.ReadOnly, d.OffloadByMap
 	if x.Labels, err = storedLabels(d.Labels); err != nil {
 		return 0, err
@@ -223,24 +244,19 @@ func (a restores) setSettings(ctx context.Context, s *meta.State, x *plans.Resto
 	if text := strings.Join(x.Labels, " "); api.Excerpt(text, math.MaxInt) != text || disks.IsPart(x.Name) || disks.IsRestoring(x.Name) {
 		return 0, &api.Error{Kind: api.Invalid, Message: "the name is reserved for temporary disks, or a label contains a secret", Advice: "choose another"}
 	}
-	var spec cluster.DiskSpec
-	asked := api.NewDisk{Scheme: d.Scheme, Class: d.Class, SealedClass: d.SealedClass, Home: d.Home}
-	if err := a.api.diskService.setLayout(ctx, &spec, nil, asked); err != nil {
+	trial, spec, err := a.api.diskService.tryLayout(ctx, l, &metapb.CreateDisk{Name: x.Name, Size: b.Size, Labels: x.Labels})
+	if err != nil {
 		return 0, err
 	}
-	id, limits := a.node.NewID(), cmp.Or(d.Limits, &api.Limits{})
-	update := &metapb.UpdateDisk{Name: x.Name, Limits: limitsChange(&api.LimitsChange{IOPS: &limits.IOPS, Bandwidth: &limits.Bandwidth, Burst: &limits.Burst})}
-	trial := s
-	for _, cmd := range []proto.Message{&metapb.CreateDisk{Id: id[:], Name: x.Name, Size: b.Size, BlockSize: 512, Scheme: spec.Scheme, Labels: x.Labels,
-		Links: s.NewLinks(), PerBrick: layout.LinksPerBrick, Home: uint32(spec.Home), Classes: layout.EncodeClasses(*spec.Classes)}, update} {
-		dated := meta.Command(cmd)
-		dated.UnixMs = time.Now().UnixMilli()
-		if trial, err = trial.Apply(dated); err != nil {
-			return 0, apierr.From(err)
-		}
+	limits := cmp.Or(d.Limits, &api.Limits{})
+	update := meta.Command(&metapb.UpdateDisk{Name: x.Name,
+		Limits: limitsChange(&api.LimitsChange{IOPS: &limits.IOPS, Bandwidth: &limits.Bandwidth, Burst: &limits.Burst})})
+	update.UnixMs = time.Now().UnixMilli()
+	if trial, err = trial.Apply(update); err != nil {
+		return 0, apierr.From(err)
 	}
-	x.Limits = trial.DiskByID(id).Limits
-	kind := trial.PlacementOf(trial.DiskByID(id).Family).Scheme
+	x.Limits = trial.Disk(x.Name).Limits
+	kind := trial.PlacementOf(trial.Disk(x.Name).Family).Scheme
 	warnAboutScheme(ctx, s, x.Name, kind)
 	for range s.DisksWithPrefix(disks.RestoringPrefix(x.Name)) { // a command has begun the restore, so some of the data has its space
 		return spec.Home, nil

@@ -11,6 +11,7 @@ import (
 	"petal/appliance/export"
 	"petal/appliance/health"
 	"petal/appliance/rebuild"
+	"petal/appliance/transfer"
 	"petal/cluster/meta"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/exports"
@@ -47,18 +48,8 @@ func (a backups) MeasureDisks(ctx context.Context, s *meta.State, out *rebuild.S
 	}
 }
 
-// savedDisk describes a disk. One that is being converted gets the layout that it is going to have.
 func (a backups) savedDisk(s *meta.State, d *disks.Disk) (rebuild.Disk, error) {
-	laidOut := d
-	if next := s.CopyOf(d.ID); next != nil && next.Copy.Replaces {
-		laidOut = next
-	}
-	g := s.PlacementOf(laidOut.Family)
-	out := rebuild.Disk{Size: d.Size, Created: d.Created, Replica: d.Replica,
-		RestoredDisk: api.RestoredDisk{Name: d.Name, ID: meta.UUID(d.ID), Scheme: g.Scheme.String(), Labels: describeLabels(d.Labels),
-			Limits: describeLimits(d.Limits), WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, OffloadByMap: d.ByMap}}
-	out.Class, out.SealedClass = describeClasses(g.Classes)
-	out.Home, _ = describeHome(s, laidOut)
+	out := rebuild.Disk{Size: d.Size, Created: d.Created, Replica: d.Replica, RestoredDisk: transfer.SettingsOf(s, d)}
 	if lock := s.AutoLockOf(d.ID); lock != nil {
 		out.AutoLock = uint64(lock.For / time.Second)
 	}

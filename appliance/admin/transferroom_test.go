@@ -9,6 +9,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/backup"
+	"petal/appliance/stream"
 	"petal/appliance/transfer"
 	"petal/cluster"
 	"petal/cluster/meta/plans"
@@ -56,7 +57,8 @@ func TestTransfersLeaveRoom(t *testing.T) {
 	before := families()
 	refused("a restore of known size", "needs at least", restore(sample{id: "a", size: x.size, random: true}))
 	large := backup.Backup{Size: x.size, Bytes: x.size}
-	refused("a restore by the cluster", "needs at least", errorOf(a.api.setSettings(ctx, node.State(), &plans.Restore{Name: "new"}, api.RestoredDisk{}, large)))
+	_, err := a.api.setSettings(ctx, node.State(), &plans.Restore{Name: "new"}, api.RestoredDisk{}, stream.Layout{}, large)
+	refused("a restore by the cluster", "needs at least", err)
 	if families() != before {
 		t.Error("the restore has begun")
 	}

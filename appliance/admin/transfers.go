@@ -89,6 +89,11 @@ func (a transfers) Receive(ctx context.Context, name string, ask api.Receive, fr
 	if err != nil {
 		return api.Disk{}, err
 	}
+	if s.Header.Since == "" && a.node.State().Disk(name) == nil {
+		asked := stream.Layout{Scheme: ask.Scheme, Class: ask.Class, SealedClass: ask.SealedClass, Home: ask.Home}
+		l := a.api.diskService.inheritLayout(ctx, name, asked, s.Header.Layout)
+		ask.Scheme, ask.Class, ask.SealedClass, ask.Home = l.Scheme, l.Class, l.SealedClass, l.Home
+	}
 	// Check the home and the classes before the data of an earlier attempt is deleted. The empty context
 	// discards the warnings, which would otherwise be repeated when the disk is created.
 	if err := a.api.diskService.setLayout(context.Background(), &cluster.DiskSpec{}, nil,

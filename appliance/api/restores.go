@@ -44,10 +44,10 @@ type StoredFile struct {
 type RestoredDisk struct {
 	Name        string `json:"name"`
 	ID          string `json:"id,omitempty" doc:"UUID, from which the WWID is derived; no disk may have it, not even in the trash; default: a new one"`
-	Scheme      string `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"default: as for any new disk"`
+	Scheme      string `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"default: the original's"`
 	Class       string `json:"class,omitempty" doc:"class of the bricks for its data"`
 	SealedClass string `json:"sealed_class,omitempty" doc:"for a disk with parity, the class to which sealing moves the data"`
-	Home        string `json:"home,omitempty" doc:"the name of a node, auto, or none (default)"`
+	Home        string `json:"home,omitempty" doc:"the name of a node, auto, or none; default: the original's"`
 
 	Labels       map[string]string `json:"labels,omitempty"`
 	Limits       *Limits           `json:"limits,omitempty"`
@@ -56,7 +56,8 @@ type RestoredDisk struct {
 	OffloadByMap bool              `json:"offload_by_map,omitempty"`
 }
 
-// NewRestore is a request that the cluster restore a backup as a new disk.
+// NewRestore is a request that the cluster restore a backup as a new disk. The disk gets the labels, limits, layout and other settings
+// of the original, except for those that the request sets.
 type NewRestore struct {
 	RestoredDisk
 	Store  string     `json:"store" doc:"name of a store that allows lending the key"`
@@ -68,6 +69,8 @@ type NewRestore struct {
 	SecretKey string `json:"secret_key" doc:"one or more private keys; the data nodes keep the one that fits in memory, until the restore ends"`
 	Host      string `json:"host,omitempty" doc:"host that gets the disk; default: the disk is not exported"`
 	Salvage   bool   `json:"salvage,omitempty" doc:"if files of the backup are damaged, restore the rest; hosts cannot read the lost ranges"`
+
+	DefaultSettings bool `json:"default_settings,omitempty" doc:"the disk gets the settings of a new disk, and not those of the original"`
 }
 
 // BackupRestore is the state of a restore that the cluster runs.

@@ -186,6 +186,7 @@ func (c *Chain) Stream(ctx context.Context, b Backup, o ReadOptions, to io.Write
 	var w *stream.Writer
 	begin := func(h stream.Header) (err error) {
 		h.Snapshot = cmp.Or(o.Snapshot, h.Snapshot)
+		h.Layout = o.Layout
 		if b.Loss != nil { // the first object may be from an attempt before the loss
 			h.Loss = &stream.Loss{Since: b.Loss.Since, LastWrites: b.Loss.LastWrites, Unreadable: b.Loss.Bytes > 0}
 		}

@@ -68,6 +68,8 @@ type manifest struct {
 	Backup
 	Indexes []part `json:"indexes"`
 
+	Settings []byte `json:"settings,omitempty"` // of the disk, encrypted; petal 0.4 neither writes nor reads them
+
 	// These fields save a Writer requests. Readers do not need them, and petal 0.3 does not write them.
 	Earlier []byte `json:"earlier,omitempty"` // a digest of earlier backups of the disk
 	Present string `json:"present,omitempty"` // the fingerprint of the earlier backups of the chain

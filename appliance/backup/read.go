@@ -24,6 +24,8 @@ type ReadOptions struct {
 	From     uint64 // disk offset before which no data is needed; reading begins with the object that contains it
 	Snapshot string // replaces the name of the snapshot in the stream, unless it is empty
 
+	Layout *stream.Layout // for the header of the stream
+
 	// Losses, if not nil, is advanced by the backup. Stream must then decompress the data, which it otherwise only copies.
 	Losses *Losses
 

@@ -67,6 +67,8 @@ type Source struct {
 	Contents string   // the ID in the header of the snapshot's stream
 	With     []string // names of the other disks whose snapshots of the same moment are backed up
 
+	Settings *api.RestoredDisk // of the disk, for Store.DiskSettings; may be nil
+
 	Unreadable bool   // the snapshot may have unreadable blocks, as in stream.Loss
 	AfterLoss  bool   // as in Backup
 	Previous   string // Contents of a backup that the store must have from an earlier call; may be empty
@@ -132,6 +134,9 @@ func (w *Writer) Write(ctx context.Context, src Source) (Backup, error) {
 	m, err := w.plan(ctx, catalog, src)
 	if err != nil || m.ID != "" {
 		return m.Backup, err
+	}
+	if m.Settings, err = sealDiskSettings(src.Settings, recipients); err != nil {
+		return Backup{}, err
 	}
 	u := &upload{Writer: w, m: m, key: signingKey(w.Secret), recipients: recipients, unreadable: src.Unreadable, earlier: catalog.Backups}
 	if m.Parent != "" {

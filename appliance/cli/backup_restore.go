@@ -18,6 +18,8 @@ import (
 	"petal/cluster/phrase"
 )
 
+const likeOriginal = "the original's"
+
 var backupRestoreCommand = spec{
 	name: "restore", usage: "restore a backup as a new disk or an image file", args: "STORE DISK[@BACKUP] [NAME]", must: "--identity FILE",
 	description: `BACKUP is an ID from "petal backup list", the name of a snapshot, or a time such as
@@ -28,6 +30,9 @@ restored, but its disk had lost data.
 Creates the disk NAME, with the snapshot that was backed up, and gives it to the host that
 --host names. Without one, the disk is not exported. Until it is complete, it is named
 NAME.restore-....
+
+The disk gets the labels, limits, scheme and other settings of the original, and so joins
+the policies that select those labels. For a trial or a scratch copy, add --default-settings.
 
 With --lend-key, the cluster runs the restore, and keeps the private key in memory until it
 ends. STORE must name a store that allows this, and the identity file must hold one key.
@@ -47,9 +52,10 @@ lost ranges, and exits with status 6.
 		&cli.BoolFlag{Name: "lend-key", Usage: "send the private key to the nodes, which then run the restore"},
 		&cli.BoolFlag{Name: "no-wait", Usage: "with --lend-key, return as soon as the cluster has begun the restore"},
 		&cli.StringFlag{Name: "image", Usage: "write the disk to the new file `FILE`"},
-		&cli.StringFlag{Name: "scheme", Usage: schemeUsage, DefaultText: schemeDefault},
-		&cli.StringFlag{Name: "home", Usage: homeUsage, DefaultText: api.NoHome},
-		classFlag(classDefault), sealedClassFlag(),
+		&cli.StringFlag{Name: "scheme", Usage: schemeUsage, DefaultText: likeOriginal},
+		&cli.StringFlag{Name: "home", Usage: homeUsage, DefaultText: likeOriginal},
+		classFlag(likeOriginal), sealedClassFlag(),
+		&cli.BoolFlag{Name: "default-settings", Usage: "give the disk the settings of a new disk, and not those of the original"},
 	)...),
 	run: runBackupRestore,
 }
@@ -91,8 +97,30 @@ func runBackupRestore(c *call) error {
 		if c.IsSet("image") {
 			return r.toImage(ctx, c.String("image"))
 		}
-		return r.toDisk(ctx, c.node(), host)
+		original, err := originalOf(ctx, c, store, b, keys)
+		if err != nil {
+			return err
+		}
+		return r.toDisk(ctx, c.node(), host, original)
 	})
+}
+
+// originalOf returns the settings that the restored disk inherits, or nil. If the backup lacks them, its disk may still exist.
+func originalOf(ctx context.Context, c *call, store *backup.Store, b backup.Backup, keys backup.Keys) (*api.RestoredDisk, error) {
+	if c.Bool("default-settings") {
+		return nil, nil
+	}
+	if settings, err := store.DiskSettings(ctx, b, keys); settings != nil || err != nil {
+		return settings, err
+	}
+	all, err := c.node().Disks(ctx)
+	at := slices.IndexFunc(all, func(d api.Disk) bool { return d.ID == b.DiskID })
+	if at < 0 {
+		return nil, err
+	}
+	d := all[at]
+	return &api.RestoredDisk{Scheme: d.Scheme, Class: d.Class, SealedClass: d.SealedClass, Home: d.Home, Labels: d.Labels, Limits: d.Limits,
+		WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, OffloadByMap: d.OffloadByMap}, nil
 }
 
 func checkRestoreArgs(c *call) error {
@@ -108,8 +136,8 @@ func checkRestoreArgs(c *call) error {
 		return c.misuse("--lend-key needs the name of one of the cluster's stores, and a new disk", "see `petal backup store list`, or leave the flag out")
 	case !c.IsSet("image"):
 		return cmp.Or(asMisuse(c, disks.CheckDiskName(c.arg(2))), checkScheme(c))
-	case slices.ContainsFunc([]string{"scheme", "home", "class", "sealed-class", "host"}, c.IsSet):
-		return c.misuse("--scheme, --class, --sealed-class, --home and --host do not apply to an image", "leave them out")
+	case slices.ContainsFunc([]string{"scheme", "home", "class", "sealed-class", "default-settings", "host"}, c.IsSet):
+		return c.misuse("--scheme, --class, --sealed-class, --home, --default-settings and --host do not apply to an image", "leave them out")
 	case image == "" || image == "-" || err == nil && !info.Mode().IsRegular():
 		return c.misuse("--image must name a new file", "restore to a file, and then copy that file to its destination")
 	}
@@ -137,12 +165,16 @@ func (r *restore) toImage(ctx context.Context, path string) error {
 	return r.c.line(map[string]any{"image": path, "size": r.last.Size, "backup": r.last.ID}, err, "%s %s", path, size(r.last.Size))
 }
 
-func (r *restore) toDisk(ctx context.Context, node *api.Client, host string) error {
+func (r *restore) toDisk(ctx context.Context, node *api.Client, host string, original *api.RestoredDisk) error {
 	c := r.c
-	work := &transfer.Restore{Chain: r.chain, Salvage: c.Bool(salvageFlag.Name), Disk: restoredDiskOf(c), Progress: r.bar.add, Skipped: r.bar.skip}
+	work := &transfer.Restore{Chain: r.chain, Salvage: c.Bool(salvageFlag.Name), Progress: r.bar.add, Skipped: r.bar.skip}
+	work.Disk, work.Layout = transfer.Inherit(restoredDiskOf(c), original)
 	d, err := work.Run(ctx, node)
 	if r.bar.line.clear(); err != nil {
 		return r.resumable(err, work.Disk.Name)
+	}
+	if original == nil && !c.Bool("default-settings") {
+		c.warn(transfer.NoSettings)
 	}
 	var notGiven error
 	if host != "" {
@@ -151,6 +183,7 @@ func (r *restore) toDisk(ctx context.Context, node *api.Client, host string) err
 	if err := show(c, d, nil, showNewDisk); err != nil {
 		return err
 	}
+	c.sayIfNotBackedUp(d)
 	if notGiven == nil {
 		c.sayHowToReach(host, d.Name)
 	}
@@ -164,6 +197,13 @@ func (r *restore) toDisk(ctx context.Context, node *api.Client, host string) err
 	}
 	lost := r.reportLoss(loss, work.Lost(), "hosts get an I/O error when they read it")
 	return errors.Join(cmp.Or(lost, lossOf(d)), notGiven)
+}
+
+// sayIfNotBackedUp points out a restored disk that no policy has taken over, although its original had backups.
+func (c *call) sayIfNotBackedUp(d api.Disk) {
+	if len(d.BackedUpTo) == 0 && !c.Bool("default-settings") {
+		c.say("petal: no policy backs up disk %s; if it replaces the original, run `petal backup plan set %[1]s --store STORE`", d.Name)
+	}
 }
 
 // giveToHost returns the disk as it is afterwards, even if that fails.

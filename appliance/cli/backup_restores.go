@@ -83,7 +83,7 @@ func restoreInCluster(c *call, keys backup.Keys, host string) error {
 	}
 	node := c.node()
 	n := api.NewRestore{RestoredDisk: restoredDiskOf(c), Store: c.arg(0), Backup: c.arg(1), Origin: c.String("origin"), SecretKey: keys.Secret(),
-		Host: host, Salvage: c.Bool(salvageFlag.Name)}
+		Host: host, Salvage: c.Bool(salvageFlag.Name), DefaultSettings: c.Bool("default-settings")}
 	before, err := c.before()
 	if err != nil {
 		return err
@@ -113,6 +113,7 @@ func restoreInCluster(c *call, keys backup.Keys, host string) error {
 	if err := show(c, d, err, showNewDisk); err != nil {
 		return err
 	}
+	c.sayIfNotBackedUp(d)
 	for _, lost := range r.Lost {
 		c.say("petal: lost %d bytes at offset %d", lost.Length, lost.Offset)
 	}

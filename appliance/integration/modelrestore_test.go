@@ -22,7 +22,7 @@ func opRestore(m *modelRun) bool {
 	})
 	d := m.addDisk(m.home, m.newName("d"), m.pickScheme(m.home, ""), x.disk.block, x.data)
 	m.do(m.home, "backup", "store", "set", "store", "--lend-key")
-	m.do(m.home, "backup", "restore", "store", x.String(), d.name, "--identity", m.vault.identity, "--scheme", d.scheme,
+	m.do(m.home, "backup", "restore", "store", x.String(), d.name, "--identity", m.vault.identity, "--scheme", d.scheme, "--default-settings",
 		fmt.Sprint("--lend-key=", m.rng.IntN(4) > 0))
 	m.do(m.home, "snapshot", "delete", d.name+"@"+x.name) // opBackUp would take it for the snapshot of a plan
 	m.do(m.home, "target", "share", d.name, "--to", initiator.DefaultName)

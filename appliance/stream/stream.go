@@ -59,11 +59,21 @@ type Header struct {
 	From      uint64    `json:"from,omitempty"`     // disk offset at which this stream resumes an interrupted one
 	Access    *Access   `json:"access,omitempty"`   // nil: the disk has no access rules
 	Loss      *Loss     `json:"loss,omitempty"`     // nil: the sender does not report losses, as with an import or petal 0.3
+	Layout    *Layout   `json:"layout,omitempty"`   // only in the restore of a backup
 
 	// Unsized means that the size of the disk was unknown when the stream began, so only the end frame records the
 	// size. The header that is passed to NewWriter must then have a Size of 0. Older versions of petal, which do not
 	// know this field, reject such a header immediately. A Reader sets Size to MaxUnsized.
 	Unsized bool `json:"unsized,omitempty"`
+}
+
+// Layout is where the original of a restored disk kept its data. A new disk gets as much of it as the receiver can provide,
+// unless the request asks for something else. The values are those of the API.
+type Layout struct {
+	Scheme      string `json:"scheme,omitempty"`
+	Class       string `json:"class,omitempty"`
+	SealedClass string `json:"sealed_class,omitempty"`
+	Home        string `json:"home,omitempty"`
 }
 
 // Loss is what the sender knows about lost data in a snapshot. It concerns the whole snapshot, even in an incremental

@@ -258,6 +258,7 @@ func (b *backuper) source(ctx context.Context, x *plans.BackupPlan, snapshot *di
 	source := backup.Source{DiskID: meta.UUID(snapshot.Disk), Contents: ContentsID(snapshot), Send: send, Damaged: damaged,
 		Unsound:    unsoundChains(s, x.Store, snapshot.Disk),
 		Unreadable: mayBeUnreadable(s, snapshot), HasBase: func(contents string) bool { return backupBase(b.node.State(), x, snapshot, contents) != nil }}
+	source.Settings = settingsToBackUp(s, snapshot.Disk)
 	if sent := s.LastBackup(x, snapshot.Disk); sent != nil {
 		source.Previous, source.AfterLoss = ContentsID(sent), followsLoss(s, sent, snapshot)
 	}

@@ -36,7 +36,8 @@ type Restore struct {
 	Chain    *backup.Chain
 	Salvage  bool // as in the options of Chain
 	Disk     api.RestoredDisk
-	Snapshot string // names the snapshot of the new disk; the default is the name that it had
+	Layout   *stream.Layout // from Inherit; may be nil
+	Snapshot string         // names the snapshot of the new disk; the default is the name that it had
 
 	// Progress, if not nil, is called as in backup.ReadOptions, and Skipped instead for whole backups that an earlier attempt has sent.
 	Progress, Skipped func(bytes uint64)
@@ -250,7 +251,8 @@ func (r *Restore) send(ctx context.Context, to Destination, disk string, b backu
 	from, pipe := io.Pipe()
 	read := make(chan error, 1)
 	go func() {
-		read <- r.Chain.Stream(reading, b, backup.ReadOptions{From: reached.Offset, Snapshot: r.snapshotOf(b), Losses: r.losses, Progress: r.Progress}, pipe)
+		options := backup.ReadOptions{From: reached.Offset, Snapshot: r.snapshotOf(b), Layout: r.Layout, Losses: r.losses, Progress: r.Progress}
+		read <- r.Chain.Stream(reading, b, options, pipe)
 		pipe.Close() // even after an error, so that the node answers only when it has stopped writing
 	}()
 	ask := api.Receive{ID: r.Disk.ID, Scheme: r.Disk.Scheme, Home: r.Disk.Home, Class: r.Disk.Class, SealedClass: r.Disk.SealedClass, Needs: b.Bytes}

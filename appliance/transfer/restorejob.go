@@ -366,16 +366,8 @@ func (a *restoring) openChain(store *backup.Store, key backup.Key) (*backup.Chai
 }
 
 func restoredDisk(x *plans.Restore) api.RestoredDisk {
-	d := api.RestoredDisk{Name: x.Name, ID: meta.UUID(x.Disk), Scheme: x.Scheme, Class: x.Class, SealedClass: x.SealedClass, Home: x.Home,
-		Labels: map[string]string{}, WriteBack: x.WriteBack, ReadOnly: x.ReadOnly, OffloadByMap: x.ByMap}
-	for _, label := range x.Labels {
-		key, value, _ := strings.Cut(label, "=")
-		d.Labels[key] = value
-	}
-	if l := x.Limits; l != (disks.Limits{}) {
-		d.Limits = &api.Limits{IOPS: l.IOPS, Bandwidth: l.Bandwidth, Burst: uint64(l.Burst / time.Second)}
-	}
-	return d
+	return api.RestoredDisk{Name: x.Name, ID: meta.UUID(x.Disk), Scheme: x.Scheme, Class: x.Class, SealedClass: x.SealedClass, Home: x.Home,
+		Labels: labelsOf(x.Labels), Limits: limitsOf(x.Limits), WriteBack: x.WriteBack, ReadOnly: x.ReadOnly, OffloadByMap: x.ByMap}
 }
 
 // describeLoss describes what a restored disk lacks, and returns the ranges to record. If there are too many, the last one

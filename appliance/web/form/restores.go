@@ -3,7 +3,7 @@ package form
 var restoreRows = []row{
 	{name: "restore-backup", route: "POST /v1/restores", label: "Restore a backup", button: "Restore", when: never,
 		command: "petal backup restore {store} {backup} {name} --lend-key [--no-wait]",
-		about: "The cluster creates a new disk from the backup, in the background.\n" +
+		about: "The cluster creates a new disk from the backup, in the background. It gets the labels, limits and scheme of the original.\n" +
 			"The nodes keep the private key in memory until the restore ends. Meanwhile, root on a node could use it to read all backups.",
 		fixed: map[string]string{"id": "", "labels": "", "limits.iops": "", "limits.bandwidth": "", "limits.burst": "",
 			"write_back": "", "read_only": "", "offload_by_map": ""},
@@ -13,6 +13,8 @@ var restoreRows = []row{
 			hostField("the disk is not exported"),
 			{key: "secret_key", label: "Private key", flag: "identity",
 				help: "Paste the file that `petal backup store keygen` has written, and no other keys."},
+			{key: "default_settings", label: "Without the settings of the original",
+				help: "For a trial or a scratch copy, which then joins no policy by a label."},
 			{key: "scheme", label: "Scheme", rare: true}, classField, sealedField,
 			{key: "home", label: "Home", pick: "node", options: []string{"auto"}, rare: true},
 			{key: "origin", label: "Origin", rare: true, help: "Needed for a backup that another cluster has made."},
