@@ -153,11 +153,12 @@ func TestAcceptLoss(t *testing.T) {
 	if o := d.at(1, "snapshot", "clone", "received@lossy", "clone"); o.status != 6 || !strings.Contains(o.stderr, "the data that received@lossy has lost") {
 		t.Errorf("the clone is made without a warning: %+v", o)
 	}
-	d.well("disk", "delete", "clone", "--force")
-	if o := d.at(1, "snapshot", "rollback", "received@lossy", "--force"); o.status != 0 || !strings.Contains(o.stderr, "which the disk now lacks too") {
+	d.well("disk", "delete", "clone", "--force", "--permanently")
+	o = d.at(1, "snapshot", "rollback", "received@lossy", "--force", "--permanently")
+	if o.status != 0 || !strings.Contains(o.stderr, "which the disk now lacks too") {
 		t.Errorf("the rollback does not warn of the loss: %+v", o)
 	}
-	d.well("disk", "delete", "received", "--snapshots", "--force")
+	d.well("disk", "delete", "received", "--snapshots", "--force", "--permanently")
 	d.well("snapshot", "delete", "data@lossy")
 
 	for i, disk := range []*initiator.Disk{data, single} {

@@ -246,7 +246,7 @@ func BenchmarkBackup(b *testing.B) {
 	report("snapshot send to a file", send, "size", size)
 	took, peak := d.timeCommand("snapshot", "receive", file, "received")
 	report("snapshot receive from that file", took, "peak of the command", peak)
-	d.well("disk", "delete", "received", "--snapshots")
+	d.well("disk", "delete", "received", "--snapshots", "--permanently")
 	remove(file)
 
 	near, far := newVault(b, nil), newVault(b, s3test.StartSeaweed(b, testenv.Need(b, testenv.Weed)))
@@ -266,7 +266,7 @@ func BenchmarkBackup(b *testing.B) {
 		remove(file)
 		took, peak = d.timeCommand(v.restore("demo", "restored")...)
 		report("restore from "+name+" to a disk", took, "peak of the command", peak)
-		d.well("disk", "delete", "restored", "--snapshots")
+		d.well("disk", "delete", "restored", "--snapshots", "--permanently")
 	}
 	changed := p.change(rand.New(rand.NewPCG(1, 2)), 2, size/100)
 	b.Logf("increment: %d KiB changed, %d KiB stored", changed>>10, d.backUp("demo", "--to", "seaweedfs").Bytes>>10)

@@ -236,7 +236,7 @@ func wantAtShop(d *demo, lun uint64, text string) {
 // vm is backed up by a policy that it no longer matches, and scratch not at all.
 func furnish(d *demo) {
 	t, ctx, c := d.t, d.t.Context(), d.client()
-	good(c.SetTrash(ctx, api.TrashChange{Keep: 3600}))(t)
+	good(c.SetTrash(ctx, api.TrashChange{Keep: 2 * 86400}))(t)
 	good(0, c.SetLockLimit(ctx, api.Lock{For: 40 * 86400}))(t)
 	good(c.CreateAccess(ctx, api.NewAccess{Name: "kubernetes", Role: api.Operator}))(t)
 	good(c.ChangeBackupStore(ctx, "far", api.BackupStoreChange{Limit: new(uint64(1 << 30)), Verify: new(false)}))(t)
@@ -316,7 +316,7 @@ func TestClusterRestore(t *testing.T) {
 		if d.WWID == good(old.client().Disk(t.Context(), d.Name))(t).WWID {
 			t.Errorf("the drill has given disk %s its old WWID", d.Name)
 		}
-		good(0, next.client().DeleteDisk(t.Context(), d.Name, api.DeleteDisk{Snapshots: true}))(t)
+		good(0, next.client().DeleteDisk(t.Context(), d.Name, api.DeleteDisk{Snapshots: true, Permanently: true}))(t)
 	}
 
 	// An intruder backs up junk, and deletes a disk.

@@ -94,7 +94,7 @@ func (c *churn) touchAllBuckets() {
 		return c.insist(func() error { return disk.Write(c.t.Context(), uint64(i)*placement.ChunkSize/512, blockOf("wide")) })
 	})
 	disk.Session.Logout(c.t.Context())
-	c.well("disk", "delete", "wide", "--force")
+	c.well("disk", "delete", "wide", "--force", "--permanently")
 }
 
 // The rounds take turns with these failures.
@@ -166,7 +166,9 @@ func (c *churn) cycle(node, i int, disk api.NewDisk) error {
 		func() error { _, err := admin.CreateAccess(ctx, api.NewAccess{Name: name, Role: "viewer"}); return err },
 		func() error { return admin.RemoveAccess(ctx, name) },
 		func() error { return admin.DeleteSnapshot(ctx, "base", name) },
-		func() error { return admin.DeleteDisk(ctx, name, api.DeleteDisk{Snapshots: true, Force: abrupt}) },
+		func() error {
+			return admin.DeleteDisk(ctx, name, api.DeleteDisk{Snapshots: true, Force: abrupt, Permanently: true})
+		},
 	} {
 		if err := c.insist(step); err != nil {
 			return fmt.Errorf("step %d for %s: %w", n, name, err)

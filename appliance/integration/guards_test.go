@@ -90,8 +90,7 @@ func startGuarded(t *testing.T, bucket *s3test.Server) *guarded {
 	g.admin = tokenHolder{t, d.dashboard(1), d.well("access", "create", "stolen", "--role", "admin")}
 	g.sender = tokenHolder{t, g.second.dashboard(1), g.second.well("access", "create", "first", "--role", "replica")}
 	d.awaitVoters(3)
-	d.well("disk", "delete", "demo")
-	d.well("trash", "set", "--keep", "24h")
+	d.well("disk", "delete", "demo", "--permanently")
 	d.well("disk", "create", "data", "--size", fmt.Sprint(guardedSize, "B"), "--scheme", "mirror")
 	d.well("disk", "create", "wide", "--size", fmt.Sprint(guardedSize, "B"), "--scheme", "stripe")
 

@@ -45,7 +45,7 @@ func TestJoinAfterStart(t *testing.T) {
 	if _, err := second.client().Disk(ctx, "data"); err != nil {
 		t.Errorf("the disk of a node that was refused: %v", err)
 	}
-	for _, o := range []outcome{second.petal(t, "disk", "delete", "data"), second.petal(t, "target", "delete", "iqn.2026-11.petal:data")} {
+	for _, o := range []outcome{second.petal(t, "disk", "delete", "data", "--permanently"), second.petal(t, "target", "delete", "iqn.2026-11.petal:data")} {
 		if o.status != 0 && !strings.Contains(o.stderr, "not found") {
 			t.Fatal(o.stderr)
 		}

@@ -17,7 +17,8 @@ func TestLocks(t *testing.T) {
 	testenv.Long(t)
 	const size, piece = 8 << 20, 256 << 10
 	h := startHook(t)
-	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "8MiB", "--set", fmt.Sprintf("notify.webhook=%q", h.url), "--set", `notify.gather="100ms"`)
+	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "8MiB", "--set", fmt.Sprintf("notify.webhook=%q", h.url), "--set", `notify.gather="100ms"`,
+		"--set", `cluster.initial_trash="0s"`) // the trash would accept the deletion of a locked disk
 	d.awaitVoters(3)
 	ctx, second := t.Context(), d.clientOf(2)
 	fill := func(text string) []byte {

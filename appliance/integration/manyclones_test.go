@@ -146,7 +146,7 @@ func (g gauged) wantQuickCommands() {
 	g.wantWithin(limit, "clone", n, func(i int) { must(c.CreateDisk(ctx, api.NewDisk{Name: fmt.Sprint("extra", i), From: "template@gold"})) })
 	g.wantWithin(limit, "snapshot", n, func(i int) { g.snapshot("extra", manyName(i)) })
 	g.wantWithin(limit, "delete a snapshot", n, func(i int) { must(nil, c.DeleteSnapshot(ctx, manyName(i), "extra")) })
-	g.wantWithin(limit, "delete a clone", n-1, func(i int) { must(nil, c.DeleteDisk(ctx, fmt.Sprint("extra", i+1), api.DeleteDisk{})) })
+	g.wantWithin(limit, "delete a clone", n-1, func(i int) { must(nil, c.DeleteDisk(ctx, fmt.Sprint("extra", i+1), api.DeleteDisk{Permanently: true})) })
 
 	// In a cluster that is kept between runs, the new disk does not get the LUN of its deleted namesake.
 	extra, err := c.Disk(ctx, "extra0")
@@ -159,7 +159,7 @@ func (g gauged) wantQuickCommands() {
 		}
 	}
 	g.t.Logf("the longest command of a verified load during snapshots and merges took %v", stall(load.finish()))
-	g.well("disk", "delete", "extra0", "--snapshots", "--force")
+	g.well("disk", "delete", "extra0", "--snapshots", "--force", "--permanently")
 }
 
 // wantFastReads compares the plain disk with a clone, in alternating rounds.

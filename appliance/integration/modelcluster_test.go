@@ -40,6 +40,7 @@ listen = %q
 socket = %q
 listen = %q
 [cluster]
+initial_trash = "0s" # see diskWithTrash
 listen = %q
 advertise = %q
 [[brick]]

@@ -175,10 +175,10 @@ func offloadByMap(t *testing.T, d *demo) {
 		}
 	}
 	holds()
-	d.refuses(1, 5, []string{"petal snapshot delete " + source}, "disk", "delete", "template", "--force")
+	d.refuses(1, 5, []string{"petal snapshot delete " + source}, "disk", "delete", "template", "--force", "--permanently")
 	d.well("snapshot", "delete", source)
 	eventually(t, healLimit, "the snapshot is gone", func() bool { return !strings.Contains(d.well("snapshot", "list"), source) })
-	d.well("disk", "delete", "template", "--force")
+	d.well("disk", "delete", "template", "--force", "--permanently")
 	holds()
 }
 

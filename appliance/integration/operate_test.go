@@ -220,7 +220,7 @@ func TestRemove(t *testing.T) {
 	eventually(t, healLimit, voter+" votes no more", func() bool {
 		return slices.ContainsFunc(d.nodes(1), func(n api.Node) bool { return n.Name == voter && n.Vote != "voter" })
 	})
-	if o := d.at(1, "disk", "delete", "demo", "--force"); o.status != 0 {
+	if o := d.at(1, "disk", "delete", "demo", "--force", "--permanently"); o.status != 0 {
 		t.Fatalf("disk delete: status %d\n%s", o.status, o.stderr)
 	}
 	if o := d.at(1, "node", "remove", voter); o.status != 0 {

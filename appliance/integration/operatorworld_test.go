@@ -170,7 +170,8 @@ renewal = "500ms"
 `
 
 func (w *processWorld) writeConfig(m *processMachine) error {
-	text := fmt.Sprintf("[node]\nname = %q\ndir = %q\n[cluster]\nlisten = %q\n[[portal]]\nlisten = %q\n[admin]\nsocket = %q\n[cache]\nsize = \"64MiB\"\n",
+	text := fmt.Sprintf("[node]\nname = %q\ndir = %q\n[cluster]\ninitial_trash = \"0s\"\nlisten = %q\n"+ // as in the simulator, a plan turns the trash on
+		"[[portal]]\nlisten = %q\n[admin]\nsocket = %q\n[cache]\nsize = \"64MiB\"\n",
 		m.name, filepath.Join(m.system, "node"), m.address, m.portal, m.socket())
 	text += processTimes
 	for _, drive := range m.drives {

@@ -163,7 +163,7 @@ func (j *judge) round(events []judgeEvent) {
 	for _, name := range databaseDisks {
 		for _, prefix := range []string{"clone-", "restored-"} {
 			d.well("target", "delete", "iqn.2026-11.petal:"+prefix+name, "--force")
-			d.well("disk", "delete", prefix+name, "--snapshots")
+			d.well("disk", "delete", prefix+name, "--snapshots", "--permanently")
 		}
 		d.well("snapshot", "delete", name+"@kept")
 	}

@@ -19,13 +19,12 @@ import (
 // The tests of the Proxmox VE plugin are scripts in Perl, which testdata/proxmox/pve.pl runs with stand-ins for the
 // modules of Proxmox VE.
 
-// startProxmoxCluster starts three nodes with a trash, and returns a token with a prefix, as the manual recommends.
+// startProxmoxCluster starts three nodes, and returns a token with a prefix, as the manual recommends.
 func startProxmoxCluster(t *testing.T, args ...string) (d *demo, token string) {
 	t.Helper()
 	testenv.Need(t, testenv.Perl)
 	d = startDemo(t, t.TempDir(), append([]string{"--nodes", "3", "--size", "16MiB"}, args...)...)
 	eventually(t, healLimit, "all three nodes vote", func() bool { return len(d.status().Cluster.Voters) == 3 })
-	d.well("trash", "set", "--keep", "1h")
 	return d, strings.TrimSpace(d.well("access", "create", "proxmox", "--role", "operator", "--prefix", "pve-"))
 }
 

@@ -310,7 +310,7 @@ func TestReplaceInPair(t *testing.T) {
 		mirrored(n[0])
 		return
 	}
-	s.want(n[1].petal("disk", "delete", "striped"), "")
+	s.want(n[1].petal("disk", "delete", "striped", "--permanently"), "")
 	newWitness := func() *box { return &box{rack: s, name: "w", address: 3, dir: t.TempDir(), witness: true} }
 	w := newWitness()
 	s.want(w.offline("node", "join", "--token", n[1].token()), "")

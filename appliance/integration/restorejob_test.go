@@ -386,7 +386,7 @@ func BenchmarkRestoreJob(b *testing.B) {
 			syscall.Sync()
 			took, _ := d.timeCommand(way.args...)
 			ways[i].took = append(way.took, took)
-			d.well("disk", "delete", "restored", "--snapshots")
+			d.well("disk", "delete", "restored", "--snapshots", "--permanently")
 			eventually(b, healLimit, "the space is free again", func() bool { return used() < before+uint64(size)/8 })
 		}
 	}

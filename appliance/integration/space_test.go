@@ -34,7 +34,7 @@ func TestFull(t *testing.T) {
 		t.Errorf("reads and overwrites on a full brick: status %d\n%s%s", o.status, o.stdout, o.stderr)
 	}
 	eventually(t, healLimit, "the session of the exited initiator has ended", func() bool {
-		return n.client().DeleteDisk(context.Background(), "thin", api.DeleteDisk{}) == nil
+		return n.client().DeleteDisk(context.Background(), "thin", api.DeleteDisk{Permanently: true}) == nil
 	})
 	eventually(t, healLimit, "the space is free again", func() bool { return n.status(t).State == "ok" })
 	n.createDisk(t, "next", 1<<30)
