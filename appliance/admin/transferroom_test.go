@@ -9,6 +9,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/backup"
+	"petal/appliance/stream"
 	"petal/appliance/transfer"
 	"petal/cluster"
 	"petal/cluster/meta/plans"
@@ -56,7 +57,8 @@ func TestTransfersLeaveRoom(t *testing.T) {
 	before := families()
 	refused("a restore of known size", "needs at least", restore(sample{id: "a", size: x.size, random: true}))
 	large := backup.Backup{Size: x.size, Bytes: x.size}
-	refused("a restore by the cluster", "needs at least", errorOf(a.api.setSettings(ctx, node.State(), &plans.Restore{Name: "new"}, api.RestoredDisk{}, large)))
+	_, err := a.api.setSettings(ctx, node.State(), &plans.Restore{Name: "new"}, api.RestoredDisk{}, stream.Layout{}, large)
+	refused("a restore by the cluster", "needs at least", err)
 	if families() != before {
 		t.Error("the restore has begun")
 	}
@@ -138,7 +140,7 @@ func TestOverrunPauses(t *testing.T) {
 func TestRoomOfUnequalNodes(t *testing.T) {
 	mirror, _ := placement.ParseScheme("mirror")
 	space := map[placement.NodeID]query.CopyProgress{1: {Available: 11 << 40, Total: 20 << 40}, 2: {Available: 3 << 40, Total: 20 << 40}}
-	if room := roomAt(space, mirror, 0); room != 2<<40 {
+	if room := roomAt(space, mirror); room != 2<<40 {
 		t.Errorf("10 TiB and 2 TiB have room for a mirror of %d bytes", room)
 	}
 }

@@ -8,15 +8,16 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/appliance/api/server"
 	"petal/appliance/apierr"
 	"petal/appliance/health"
 	"petal/cluster"
 	"petal/cluster/grant"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
-	"petal/placement"
 )
 
 // trash lists, restores and deletes the entries of the trash.
@@ -26,8 +27,8 @@ func (a trash) Trash(ctx context.Context) (api.Trash, error) {
 	s := a.node.State()
 	settings := s.TrashSettings()
 	out := api.Trash{Keep: uint64(settings.Keep / time.Second), GaveWay: s.TrashGaveWay()}
-	if !settings.NextFrom.IsZero() {
-		out.Next = &api.PendingKeep{Keep: uint64(settings.Next / time.Second), From: s.ExpectedEnd(settings.NextFrom, a.node.Now())}
+	if settings.Next.Waits() {
+		out.Next = &api.PendingKeep{Keep: uint64(settings.Next.To / time.Second), From: s.ExpectedEnd(settings.Next.Due, a.node.Now())}
 	}
 	for d, size := range a.sizes(ctx, s) {
 		out.Entries, out.Used = out.Entries+1, out.Used+size
@@ -54,27 +55,6 @@ func (a trash) sizes(ctx context.Context, s *meta.State) map[*disks.Disk]uint64 
 		out[all[i]] = size
 	}
 	return out
-}
-
-// reclaimable estimates the bytes on all bricks of each class that the trash gives up when other data needs them.
-func (a trash) reclaimable(ctx context.Context, s *meta.State) map[placement.Class]uint64 {
-	return reclaimableOf(s, a.sizes(ctx, s))
-}
-
-// reclaimableOf is reclaimable for entries of known sizes. It assumes that all data of a parity disk is sealed.
-func reclaimableOf(s *meta.State, sizes map[*disks.Disk]uint64) map[placement.Class]uint64 {
-	bytes := map[placement.Class]uint64{}
-	for d, size := range sizes {
-		g := s.PlacementOf(d.Family)
-		switch k, m := g.Scheme.Shards(); {
-		case !s.Removable(d):
-		case k > 0:
-			bytes[g.Classes.Shards] += size / uint64(k) * uint64(k+m)
-		default:
-			bytes[g.Classes.Copies] += size * uint64(g.Scheme.Copies())
-		}
-	}
-	return bytes
 }
 
 func (a trash) SetTrash(ctx context.Context, c api.TrashChange) (api.Trash, error) {
@@ -209,6 +189,27 @@ func (a trash) EmptyTrash(ctx context.Context, entry string) (api.Emptied, error
 	return out, nil
 }
 
+// orEmptyTrash returns the end of a hint about a lack of space, or "" if the trash has nothing to give up.
+func orEmptyTrash(s *meta.State) string {
+	if !slices.ContainsFunc(s.Trash(), s.Removable) {
+		return ""
+	}
+	return "; deleted disks keep their space until they expire, or an admin runs `petal disk trash empty`"
+}
+
+// checkPermanent refuses a request to bypass the trash, unless it has come through the admin socket. A token could otherwise do at
+// once what turning the trash off allows only after disks.WeakeningDelay.
+func checkPermanent(ctx context.Context, s *meta.State, permanently bool) error {
+	switch {
+	case !permanently:
+		return nil
+	case !server.OnSocket(ctx):
+		return &api.Error{Kind: api.Forbidden, Message: "the trash can be bypassed only on a node itself",
+			Advice: "omit --permanently, or run the command as root on a node"}
+	}
+	return apierr.From(s.CheckSupported(change.TrashRules))
+}
+
 // keepBeforeShrink puts the present contents of a disk into the trash if the trash is on. It skips a shrink that
 // the cluster is going to refuse.
 func (a trash) keepBeforeShrink(ctx context.Context, d *disks.Disk, size uint64) error {
@@ -234,7 +235,7 @@ func (a trash) warnTrashed(ctx context.Context, before *meta.State, disk meta.ID
 		}
 		text := fmt.Sprintf("%s in the trash until %s (`petal disk trash restore %s`)", what, expiryOf(s, d, a.node.Now()).Format(time.RFC3339), d.Name)
 		if cluster.Fullest(s)[s.PlacementOf(d.Family).ID] > 0 && !s.HasLocks(d.ID) {
-			text += fmt.Sprintf("; space is short, and the trash gives way as soon as a brick is %d%% full", disks.TrashPercent)
+			text += fmt.Sprintf("; space is short, and it keeps its space until then, unless an admin runs `petal disk trash empty %s`", d.Name)
 		}
 		api.Warn(ctx, text)
 	})

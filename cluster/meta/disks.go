@@ -29,9 +29,14 @@ func (n edit) deleteDisk(c *metapb.DeleteDisk) error {
 	}
 	n.exports().KeepExports(d.ID)
 	n.exports().Unexport(d, c.InUse)
-	if n.UsesTrash(d) || protected && n.HasLocks(d.ID) { // a policy keeps adding locks, so the deletion cannot wait for them
+	if n.goesIntoTrash(d, c.Trash, protected) {
+		if c.Trash == metapb.TrashRule_TRASH_KEEP {
+			n.plans().RememberPlans(d.ID)
+		}
 		n.plans().Unplan(d.ID)
-		n.makeRoomInTrash(d.Name)
+		if err := n.makeRoomInTrash(d.Name, c.Trash); err != nil {
+			return err
+		}
 		n.disks().TrashDisk(d)
 		return nil
 	}
@@ -45,6 +50,14 @@ func (n edit) deleteDisk(c *metapb.DeleteDisk) error {
 		n.Log("disk.deleted", disks.AboutDisk(d), "deleted disk %s (%s)", d.Name, phrase.Size(d.Size))
 	}
 	return nil
+}
+
+// goesIntoTrash reports whether the trash keeps a disk that is deleted. protected means that policies have taken snapshots of it.
+func (s *State) goesIntoTrash(d *disks.Disk, rule metapb.TrashRule, protected bool) bool {
+	if rule == metapb.TrashRule_TRASH_BYPASS || rule == metapb.TrashRule_TRASH_KEEP && s.IsView(d) {
+		return false
+	}
+	return s.UsesTrash(d) || protected && s.HasLocks(d.ID) // a policy keeps adding locks, so the deletion cannot wait for them
 }
 
 // snapshotsOfPolicies reports whether the named disk has snapshots that policies have taken, and whether it has others that are not internal.
@@ -83,6 +96,7 @@ func (u uses) InChangedTargets() (ids []ID) {
 func (n edit) forgetDisk(d *disks.Disk) {
 	n.plans().RemoveAutoLock(d, "the disk was deleted")
 	n.plans().Unplan(d.ID)
+	n.plans().ForgetPlans(d.ID)
 	n.exports().DropGuard(d.ID)
 	n.disks().Forget(d)
 }

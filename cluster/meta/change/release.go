@@ -132,6 +132,8 @@ const (
 	BoundLUNs        Feature = 6 // a command that unmaps a LUN can state which disk it means
 	UsableDisks      Feature = 6 // a new disk gets no link that is out of service
 	OwnedDisks       Feature = 6 // a host has its secret, stored rules forget a host that has lost the disk, and the trash keeps exports
+	DefaultTrash     Feature = 6 // the nodes turn the trash on, unless it has ever been set
+	TrashRules       Feature = 6 // a command can bypass the trash, or keep its promise; a disk returns from it to its plans
 )
 
 // In reports whether a release has the feature.

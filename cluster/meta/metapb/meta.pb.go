@@ -385,12 +385,62 @@ func (LunRule) EnumDescriptor() ([]byte, []int) {
 	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{6}
 }
 
+// TrashRule says what becomes of the data that a deletion, a rollback or a shrink discards, if the trash is on.
+type TrashRule int32
+
+const (
+	TrashRule_TRASH_DISPLACE TrashRule = 0 // it goes into the trash, and displaces an old entry if that is full
+	TrashRule_TRASH_KEEP     TrashRule = 1 // it goes into the trash, and the command is refused if that is full; a disk later returns to its plans
+	TrashRule_TRASH_BYPASS   TrashRule = 2 // it is deleted permanently
+)
+
+// Enum value maps for TrashRule.
+var (
+	TrashRule_name = map[int32]string{
+		0: "TRASH_DISPLACE",
+		1: "TRASH_KEEP",
+		2: "TRASH_BYPASS",
+	}
+	TrashRule_value = map[string]int32{
+		"TRASH_DISPLACE": 0,
+		"TRASH_KEEP":     1,
+		"TRASH_BYPASS":   2,
+	}
+)
+
+func (x TrashRule) Enum() *TrashRule {
+	p := new(TrashRule)
+	*p = x
+	return p
+}
+
+func (x TrashRule) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (TrashRule) Descriptor() protoreflect.EnumDescriptor {
+	return file_cluster_meta_metapb_meta_proto_enumTypes[7].Descriptor()
+}
+
+func (TrashRule) Type() protoreflect.EnumType {
+	return &file_cluster_meta_metapb_meta_proto_enumTypes[7]
+}
+
+func (x TrashRule) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use TrashRule.Descriptor instead.
+func (TrashRule) EnumDescriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{7}
+}
+
 type EmptyTrash_Reason int32
 
 const (
 	EmptyTrash_REQUESTED EmptyTrash_Reason = 0
 	EmptyTrash_EXPIRED   EmptyTrash_Reason = 1
-	EmptyTrash_SPACE     EmptyTrash_Reason = 2
+	EmptyTrash_SPACE     EmptyTrash_Reason = 2 // only petal 0.3 and 0.4 propose this
 )
 
 // Enum value maps for EmptyTrash_Reason.
@@ -418,11 +468,11 @@ func (x EmptyTrash_Reason) String() string {
 }
 
 func (EmptyTrash_Reason) Descriptor() protoreflect.EnumDescriptor {
-	return file_cluster_meta_metapb_meta_proto_enumTypes[7].Descriptor()
+	return file_cluster_meta_metapb_meta_proto_enumTypes[8].Descriptor()
 }
 
 func (EmptyTrash_Reason) Type() protoreflect.EnumType {
-	return &file_cluster_meta_metapb_meta_proto_enumTypes[7]
+	return &file_cluster_meta_metapb_meta_proto_enumTypes[8]
 }
 
 func (x EmptyTrash_Reason) Number() protoreflect.EnumNumber {
@@ -431,7 +481,7 @@ func (x EmptyTrash_Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EmptyTrash_Reason.Descriptor instead.
 func (EmptyTrash_Reason) EnumDescriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{192, 0}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{193, 0}
 }
 
 // Record is one record of the log. Its parts become durable together.
@@ -882,6 +932,7 @@ type State struct {
 	InitiatorGroups     []*InitiatorGroup      `protobuf:"bytes,115,rep,name=initiator_groups,json=initiatorGroups,proto3" json:"initiator_groups,omitempty"`                // by name
 	Snapshots           []*DiskSnapshot        `protobuf:"bytes,120,rep,name=snapshots,proto3" json:"snapshots,omitempty"`                                                   // by disk and name
 	Holds               []*Hold                `protobuf:"bytes,121,rep,name=holds,proto3" json:"holds,omitempty"`                                                           // oldest first
+	FormerPlans         []*FormerPlan          `protobuf:"bytes,122,rep,name=former_plans,json=formerPlans,proto3" json:"former_plans,omitempty"`                            // oldest first
 	Schedules           []*Schedule            `protobuf:"bytes,130,rep,name=schedules,proto3" json:"schedules,omitempty"`                                                   // by name
 	Clock               *Clock                 `protobuf:"bytes,420,opt,name=clock,proto3" json:"clock,omitempty"`
 	LockLimitS          *uint64                `protobuf:"varint,421,opt,name=lock_limit_s,json=lockLimitS,proto3,oneof" json:"lock_limit_s,omitempty"`          // absent: the default
@@ -1186,6 +1237,13 @@ func (x *State) GetSnapshots() []*DiskSnapshot {
 func (x *State) GetHolds() []*Hold {
 	if x != nil {
 		return x.Holds
+	}
+	return nil
+}
+
+func (x *State) GetFormerPlans() []*FormerPlan {
+	if x != nil {
+		return x.FormerPlans
 	}
 	return nil
 }
@@ -5841,6 +5899,7 @@ type Replication struct {
 	NextFrom       *Deadline              `protobuf:"bytes,661,opt,name=next_from,json=nextFrom,proto3" json:"next_from,omitempty"`          // the end of that delay; ignored in a command
 	Uncounted      bool                   `protobuf:"varint,662,opt,name=uncounted,proto3" json:"uncounted,omitempty"`                       // the snapshots of the replicas must be counted before the next transfer. Since petal 0.4.
 	Limit          uint64                 `protobuf:"varint,820,opt,name=limit,proto3" json:"limit,omitempty"`                               // bytes per second; 0 means no limit. Since petal 0.4.
+	Bases          [][]byte               `protobuf:"bytes,9,rep,name=bases,proto3" json:"bases,omitempty"`                                  // earlier cuts that disks from the trash need; ignored in a command
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -5973,6 +6032,82 @@ func (x *Replication) GetLimit() uint64 {
 	return 0
 }
 
+func (x *Replication) GetBases() [][]byte {
+	if x != nil {
+		return x.Bases
+	}
+	return nil
+}
+
+// FormerPlan is a schedule, a backup plan or a replication to which disks in the trash return. Exactly one of the three is set.
+type FormerPlan struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Absent        [][]byte               `protobuf:"bytes,1,rep,name=absent,proto3" json:"absent,omitempty"` // the disks in the trash
+	Schedule      *Schedule              `protobuf:"bytes,2,opt,name=schedule,proto3" json:"schedule,omitempty"`
+	BackupPlan    *BackupPlan            `protobuf:"bytes,3,opt,name=backup_plan,json=backupPlan,proto3" json:"backup_plan,omitempty"`
+	Replication   *Replication           `protobuf:"bytes,4,opt,name=replication,proto3" json:"replication,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FormerPlan) Reset() {
+	*x = FormerPlan{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FormerPlan) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FormerPlan) ProtoMessage() {}
+
+func (x *FormerPlan) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FormerPlan.ProtoReflect.Descriptor instead.
+func (*FormerPlan) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{60}
+}
+
+func (x *FormerPlan) GetAbsent() [][]byte {
+	if x != nil {
+		return x.Absent
+	}
+	return nil
+}
+
+func (x *FormerPlan) GetSchedule() *Schedule {
+	if x != nil {
+		return x.Schedule
+	}
+	return nil
+}
+
+func (x *FormerPlan) GetBackupPlan() *BackupPlan {
+	if x != nil {
+		return x.BackupPlan
+	}
+	return nil
+}
+
+func (x *FormerPlan) GetReplication() *Replication {
+	if x != nil {
+		return x.Replication
+	}
+	return nil
+}
+
 // Replicated is the progress of a replication or a backup plan.
 type Replicated struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5989,7 +6124,7 @@ type Replicated struct {
 
 func (x *Replicated) Reset() {
 	*x = Replicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6001,7 +6136,7 @@ func (x *Replicated) String() string {
 func (*Replicated) ProtoMessage() {}
 
 func (x *Replicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6014,7 +6149,7 @@ func (x *Replicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replicated.ProtoReflect.Descriptor instead.
 func (*Replicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{60}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Replicated) GetSent() []byte {
@@ -6091,7 +6226,7 @@ type BackupStore struct {
 
 func (x *BackupStore) Reset() {
 	*x = BackupStore{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6103,7 +6238,7 @@ func (x *BackupStore) String() string {
 func (*BackupStore) ProtoMessage() {}
 
 func (x *BackupStore) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6116,7 +6251,7 @@ func (x *BackupStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupStore.ProtoReflect.Descriptor instead.
 func (*BackupStore) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{61}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *BackupStore) GetName() string {
@@ -6236,7 +6371,7 @@ type SetBackupStore struct {
 
 func (x *SetBackupStore) Reset() {
 	*x = SetBackupStore{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6248,7 +6383,7 @@ func (x *SetBackupStore) String() string {
 func (*SetBackupStore) ProtoMessage() {}
 
 func (x *SetBackupStore) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6261,7 +6396,7 @@ func (x *SetBackupStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBackupStore.ProtoReflect.Descriptor instead.
 func (*SetBackupStore) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{62}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *SetBackupStore) GetStore() *BackupStore {
@@ -6315,7 +6450,7 @@ type BackupProof struct {
 
 func (x *BackupProof) Reset() {
 	*x = BackupProof{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6327,7 +6462,7 @@ func (x *BackupProof) String() string {
 func (*BackupProof) ProtoMessage() {}
 
 func (x *BackupProof) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6340,7 +6475,7 @@ func (x *BackupProof) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupProof.ProtoReflect.Descriptor instead.
 func (*BackupProof) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{63}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *BackupProof) GetStore() string {
@@ -6505,7 +6640,7 @@ type BackupDamage struct {
 
 func (x *BackupDamage) Reset() {
 	*x = BackupDamage{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6517,7 +6652,7 @@ func (x *BackupDamage) String() string {
 func (*BackupDamage) ProtoMessage() {}
 
 func (x *BackupDamage) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6530,7 +6665,7 @@ func (x *BackupDamage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupDamage.ProtoReflect.Descriptor instead.
 func (*BackupDamage) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{64}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *BackupDamage) GetId() string {
@@ -6586,7 +6721,7 @@ type NoteProof struct {
 
 func (x *NoteProof) Reset() {
 	*x = NoteProof{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6598,7 +6733,7 @@ func (x *NoteProof) String() string {
 func (*NoteProof) ProtoMessage() {}
 
 func (x *NoteProof) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6611,7 +6746,7 @@ func (x *NoteProof) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteProof.ProtoReflect.Descriptor instead.
 func (*NoteProof) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *NoteProof) GetProof() *BackupProof {
@@ -6637,7 +6772,7 @@ type RemoveBackupStore struct {
 
 func (x *RemoveBackupStore) Reset() {
 	*x = RemoveBackupStore{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6649,7 +6784,7 @@ func (x *RemoveBackupStore) String() string {
 func (*RemoveBackupStore) ProtoMessage() {}
 
 func (x *RemoveBackupStore) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6662,7 +6797,7 @@ func (x *RemoveBackupStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBackupStore.ProtoReflect.Descriptor instead.
 func (*RemoveBackupStore) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{66}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *RemoveBackupStore) GetName() string {
@@ -6697,7 +6832,7 @@ type BackupPlan struct {
 
 func (x *BackupPlan) Reset() {
 	*x = BackupPlan{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6709,7 +6844,7 @@ func (x *BackupPlan) String() string {
 func (*BackupPlan) ProtoMessage() {}
 
 func (x *BackupPlan) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6722,7 +6857,7 @@ func (x *BackupPlan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupPlan.ProtoReflect.Descriptor instead.
 func (*BackupPlan) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{67}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *BackupPlan) GetId() []byte {
@@ -6841,7 +6976,7 @@ type BackupResult struct {
 
 func (x *BackupResult) Reset() {
 	*x = BackupResult{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6853,7 +6988,7 @@ func (x *BackupResult) String() string {
 func (*BackupResult) ProtoMessage() {}
 
 func (x *BackupResult) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6866,7 +7001,7 @@ func (x *BackupResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupResult.ProtoReflect.Descriptor instead.
 func (*BackupResult) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *BackupResult) GetBytes() uint64 {
@@ -6899,7 +7034,7 @@ type RemoveBackupPlan struct {
 
 func (x *RemoveBackupPlan) Reset() {
 	*x = RemoveBackupPlan{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6911,7 +7046,7 @@ func (x *RemoveBackupPlan) String() string {
 func (*RemoveBackupPlan) ProtoMessage() {}
 
 func (x *RemoveBackupPlan) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6924,7 +7059,7 @@ func (x *RemoveBackupPlan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBackupPlan.ProtoReflect.Descriptor instead.
 func (*RemoveBackupPlan) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *RemoveBackupPlan) GetId() []byte {
@@ -6947,7 +7082,7 @@ type NoteBackup struct {
 
 func (x *NoteBackup) Reset() {
 	*x = NoteBackup{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6959,7 +7094,7 @@ func (x *NoteBackup) String() string {
 func (*NoteBackup) ProtoMessage() {}
 
 func (x *NoteBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6972,7 +7107,7 @@ func (x *NoteBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteBackup.ProtoReflect.Descriptor instead.
 func (*NoteBackup) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *NoteBackup) GetId() []byte {
@@ -7021,7 +7156,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7033,7 +7168,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7046,7 +7181,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Policy) GetName() string {
@@ -7123,7 +7258,7 @@ type SetPolicy struct {
 
 func (x *SetPolicy) Reset() {
 	*x = SetPolicy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7135,7 +7270,7 @@ func (x *SetPolicy) String() string {
 func (*SetPolicy) ProtoMessage() {}
 
 func (x *SetPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7148,7 +7283,7 @@ func (x *SetPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPolicy.ProtoReflect.Descriptor instead.
 func (*SetPolicy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *SetPolicy) GetPolicy() *Policy {
@@ -7181,7 +7316,7 @@ type RemovePolicy struct {
 
 func (x *RemovePolicy) Reset() {
 	*x = RemovePolicy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7193,7 +7328,7 @@ func (x *RemovePolicy) String() string {
 func (*RemovePolicy) ProtoMessage() {}
 
 func (x *RemovePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7206,7 +7341,7 @@ func (x *RemovePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovePolicy.ProtoReflect.Descriptor instead.
 func (*RemovePolicy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RemovePolicy) GetName() string {
@@ -7226,7 +7361,7 @@ type ReleaseDisks struct {
 
 func (x *ReleaseDisks) Reset() {
 	*x = ReleaseDisks{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7238,7 +7373,7 @@ func (x *ReleaseDisks) String() string {
 func (*ReleaseDisks) ProtoMessage() {}
 
 func (x *ReleaseDisks) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7251,7 +7386,7 @@ func (x *ReleaseDisks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseDisks.ProtoReflect.Descriptor instead.
 func (*ReleaseDisks) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ReleaseDisks) GetPolicy() string {
@@ -7279,7 +7414,7 @@ type BackupsDeleted struct {
 
 func (x *BackupsDeleted) Reset() {
 	*x = BackupsDeleted{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7291,7 +7426,7 @@ func (x *BackupsDeleted) String() string {
 func (*BackupsDeleted) ProtoMessage() {}
 
 func (x *BackupsDeleted) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7304,7 +7439,7 @@ func (x *BackupsDeleted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupsDeleted.ProtoReflect.Descriptor instead.
 func (*BackupsDeleted) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *BackupsDeleted) GetDisk() []byte {
@@ -7333,7 +7468,7 @@ type PendingPolicy struct {
 
 func (x *PendingPolicy) Reset() {
 	*x = PendingPolicy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7345,7 +7480,7 @@ func (x *PendingPolicy) String() string {
 func (*PendingPolicy) ProtoMessage() {}
 
 func (x *PendingPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7358,7 +7493,7 @@ func (x *PendingPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingPolicy.ProtoReflect.Descriptor instead.
 func (*PendingPolicy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *PendingPolicy) GetName() string {
@@ -7406,7 +7541,7 @@ type PolicyMember struct {
 
 func (x *PolicyMember) Reset() {
 	*x = PolicyMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7418,7 +7553,7 @@ func (x *PolicyMember) String() string {
 func (*PolicyMember) ProtoMessage() {}
 
 func (x *PolicyMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7431,7 +7566,7 @@ func (x *PolicyMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyMember.ProtoReflect.Descriptor instead.
 func (*PolicyMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *PolicyMember) GetDisk() []byte {
@@ -7513,7 +7648,7 @@ type ExpiringBackups struct {
 
 func (x *ExpiringBackups) Reset() {
 	*x = ExpiringBackups{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7525,7 +7660,7 @@ func (x *ExpiringBackups) String() string {
 func (*ExpiringBackups) ProtoMessage() {}
 
 func (x *ExpiringBackups) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7538,7 +7673,7 @@ func (x *ExpiringBackups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpiringBackups.ProtoReflect.Descriptor instead.
 func (*ExpiringBackups) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ExpiringBackups) GetDisk() []byte {
@@ -7602,7 +7737,7 @@ type Hold struct {
 
 func (x *Hold) Reset() {
 	*x = Hold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7614,7 +7749,7 @@ func (x *Hold) String() string {
 func (*Hold) ProtoMessage() {}
 
 func (x *Hold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7627,7 +7762,7 @@ func (x *Hold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hold.ProtoReflect.Descriptor instead.
 func (*Hold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Hold) GetCut() []byte {
@@ -7686,7 +7821,7 @@ type Disk struct {
 
 func (x *Disk) Reset() {
 	*x = Disk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7698,7 +7833,7 @@ func (x *Disk) String() string {
 func (*Disk) ProtoMessage() {}
 
 func (x *Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7711,7 +7846,7 @@ func (x *Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Disk.ProtoReflect.Descriptor instead.
 func (*Disk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Disk) GetId() []byte {
@@ -7915,7 +8050,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7927,7 +8062,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7940,7 +8075,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Limits) GetIops() uint64 {
@@ -7997,7 +8132,7 @@ type Restore struct {
 
 func (x *Restore) Reset() {
 	*x = Restore{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8009,7 +8144,7 @@ func (x *Restore) String() string {
 func (*Restore) ProtoMessage() {}
 
 func (x *Restore) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8022,7 +8157,7 @@ func (x *Restore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restore.ProtoReflect.Descriptor instead.
 func (*Restore) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Restore) GetName() string {
@@ -8208,7 +8343,7 @@ type RestoreStatus struct {
 
 func (x *RestoreStatus) Reset() {
 	*x = RestoreStatus{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8220,7 +8355,7 @@ func (x *RestoreStatus) String() string {
 func (*RestoreStatus) ProtoMessage() {}
 
 func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8233,7 +8368,7 @@ func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreStatus.ProtoReflect.Descriptor instead.
 func (*RestoreStatus) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *RestoreStatus) GetPhase() RestorePhase {
@@ -8298,7 +8433,7 @@ type NoteRestore struct {
 
 func (x *NoteRestore) Reset() {
 	*x = NoteRestore{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8310,7 +8445,7 @@ func (x *NoteRestore) String() string {
 func (*NoteRestore) ProtoMessage() {}
 
 func (x *NoteRestore) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8323,7 +8458,7 @@ func (x *NoteRestore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteRestore.ProtoReflect.Descriptor instead.
 func (*NoteRestore) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *NoteRestore) GetName() string {
@@ -8364,7 +8499,7 @@ type CancelRestore struct {
 
 func (x *CancelRestore) Reset() {
 	*x = CancelRestore{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8376,7 +8511,7 @@ func (x *CancelRestore) String() string {
 func (*CancelRestore) ProtoMessage() {}
 
 func (x *CancelRestore) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8389,7 +8524,7 @@ func (x *CancelRestore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelRestore.ProtoReflect.Descriptor instead.
 func (*CancelRestore) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *CancelRestore) GetName() string {
@@ -8418,7 +8553,7 @@ type DiskCopy struct {
 
 func (x *DiskCopy) Reset() {
 	*x = DiskCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8430,7 +8565,7 @@ func (x *DiskCopy) String() string {
 func (*DiskCopy) ProtoMessage() {}
 
 func (x *DiskCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8443,7 +8578,7 @@ func (x *DiskCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskCopy.ProtoReflect.Descriptor instead.
 func (*DiskCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *DiskCopy) GetOf() []byte {
@@ -8527,7 +8662,7 @@ type Conversion struct {
 
 func (x *Conversion) Reset() {
 	*x = Conversion{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8539,7 +8674,7 @@ func (x *Conversion) String() string {
 func (*Conversion) ProtoMessage() {}
 
 func (x *Conversion) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8552,7 +8687,7 @@ func (x *Conversion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Conversion.ProtoReflect.Descriptor instead.
 func (*Conversion) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Conversion) GetBase() string {
@@ -8580,7 +8715,7 @@ type Lun struct {
 
 func (x *Lun) Reset() {
 	*x = Lun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8592,7 +8727,7 @@ func (x *Lun) String() string {
 func (*Lun) ProtoMessage() {}
 
 func (x *Lun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8605,7 +8740,7 @@ func (x *Lun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lun.ProtoReflect.Descriptor instead.
 func (*Lun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Lun) GetNumber() uint32 {
@@ -8643,7 +8778,7 @@ type Chap struct {
 
 func (x *Chap) Reset() {
 	*x = Chap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8655,7 +8790,7 @@ func (x *Chap) String() string {
 func (*Chap) ProtoMessage() {}
 
 func (x *Chap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8668,7 +8803,7 @@ func (x *Chap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chap.ProtoReflect.Descriptor instead.
 func (*Chap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Chap) GetUser() string {
@@ -8716,7 +8851,7 @@ type Target struct {
 
 func (x *Target) Reset() {
 	*x = Target{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8728,7 +8863,7 @@ func (x *Target) String() string {
 func (*Target) ProtoMessage() {}
 
 func (x *Target) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8741,7 +8876,7 @@ func (x *Target) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Target.ProtoReflect.Descriptor instead.
 func (*Target) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Target) GetName() string {
@@ -8819,7 +8954,7 @@ type InitiatorGroup struct {
 
 func (x *InitiatorGroup) Reset() {
 	*x = InitiatorGroup{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8831,7 +8966,7 @@ func (x *InitiatorGroup) String() string {
 func (*InitiatorGroup) ProtoMessage() {}
 
 func (x *InitiatorGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8844,7 +8979,7 @@ func (x *InitiatorGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitiatorGroup.ProtoReflect.Descriptor instead.
 func (*InitiatorGroup) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *InitiatorGroup) GetName() string {
@@ -8886,7 +9021,7 @@ type HostSecret struct {
 
 func (x *HostSecret) Reset() {
 	*x = HostSecret{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8898,7 +9033,7 @@ func (x *HostSecret) String() string {
 func (*HostSecret) ProtoMessage() {}
 
 func (x *HostSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8911,7 +9046,7 @@ func (x *HostSecret) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostSecret.ProtoReflect.Descriptor instead.
 func (*HostSecret) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *HostSecret) GetEncrypted() []byte {
@@ -8948,7 +9083,7 @@ type ChangeHost struct {
 
 func (x *ChangeHost) Reset() {
 	*x = ChangeHost{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8960,7 +9095,7 @@ func (x *ChangeHost) String() string {
 func (*ChangeHost) ProtoMessage() {}
 
 func (x *ChangeHost) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8973,7 +9108,7 @@ func (x *ChangeHost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeHost.ProtoReflect.Descriptor instead.
 func (*ChangeHost) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ChangeHost) GetName() string {
@@ -9064,7 +9199,7 @@ type ChapUser struct {
 
 func (x *ChapUser) Reset() {
 	*x = ChapUser{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9076,7 +9211,7 @@ func (x *ChapUser) String() string {
 func (*ChapUser) ProtoMessage() {}
 
 func (x *ChapUser) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9089,7 +9224,7 @@ func (x *ChapUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChapUser.ProtoReflect.Descriptor instead.
 func (*ChapUser) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ChapUser) GetWho() string {
@@ -9119,7 +9254,7 @@ type ChangeGroup struct {
 
 func (x *ChangeGroup) Reset() {
 	*x = ChangeGroup{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9131,7 +9266,7 @@ func (x *ChangeGroup) String() string {
 func (*ChangeGroup) ProtoMessage() {}
 
 func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9144,7 +9279,7 @@ func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeGroup.ProtoReflect.Descriptor instead.
 func (*ChangeGroup) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ChangeGroup) GetName() string {
@@ -9188,7 +9323,7 @@ type LimitTarget struct {
 
 func (x *LimitTarget) Reset() {
 	*x = LimitTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9200,7 +9335,7 @@ func (x *LimitTarget) String() string {
 func (*LimitTarget) ProtoMessage() {}
 
 func (x *LimitTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9213,7 +9348,7 @@ func (x *LimitTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget.ProtoReflect.Descriptor instead.
 func (*LimitTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *LimitTarget) GetTarget() string {
@@ -9257,7 +9392,7 @@ type MaskLun struct {
 
 func (x *MaskLun) Reset() {
 	*x = MaskLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9269,7 +9404,7 @@ func (x *MaskLun) String() string {
 func (*MaskLun) ProtoMessage() {}
 
 func (x *MaskLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9282,7 +9417,7 @@ func (x *MaskLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MaskLun.ProtoReflect.Descriptor instead.
 func (*MaskLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *MaskLun) GetTarget() string {
@@ -9331,7 +9466,7 @@ type SetChapUser struct {
 
 func (x *SetChapUser) Reset() {
 	*x = SetChapUser{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9343,7 +9478,7 @@ func (x *SetChapUser) String() string {
 func (*SetChapUser) ProtoMessage() {}
 
 func (x *SetChapUser) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9356,7 +9491,7 @@ func (x *SetChapUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChapUser.ProtoReflect.Descriptor instead.
 func (*SetChapUser) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *SetChapUser) GetTarget() string {
@@ -9393,7 +9528,7 @@ type RenameTarget struct {
 
 func (x *RenameTarget) Reset() {
 	*x = RenameTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9405,7 +9540,7 @@ func (x *RenameTarget) String() string {
 func (*RenameTarget) ProtoMessage() {}
 
 func (x *RenameTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9418,7 +9553,7 @@ func (x *RenameTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameTarget.ProtoReflect.Descriptor instead.
 func (*RenameTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *RenameTarget) GetName() string {
@@ -9466,7 +9601,7 @@ type Reencrypt struct {
 
 func (x *Reencrypt) Reset() {
 	*x = Reencrypt{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9478,7 +9613,7 @@ func (x *Reencrypt) String() string {
 func (*Reencrypt) ProtoMessage() {}
 
 func (x *Reencrypt) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9491,7 +9626,7 @@ func (x *Reencrypt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reencrypt.ProtoReflect.Descriptor instead.
 func (*Reencrypt) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Reencrypt) GetSecrets() []*Reencrypted {
@@ -9514,7 +9649,7 @@ type Reencrypted struct {
 
 func (x *Reencrypted) Reset() {
 	*x = Reencrypted{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9526,7 +9661,7 @@ func (x *Reencrypted) String() string {
 func (*Reencrypted) ProtoMessage() {}
 
 func (x *Reencrypted) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9539,7 +9674,7 @@ func (x *Reencrypted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reencrypted.ProtoReflect.Descriptor instead.
 func (*Reencrypted) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Reencrypted) GetTarget() string {
@@ -9588,7 +9723,7 @@ type Reservation struct {
 
 func (x *Reservation) Reset() {
 	*x = Reservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9600,7 +9735,7 @@ func (x *Reservation) String() string {
 func (*Reservation) ProtoMessage() {}
 
 func (x *Reservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9613,7 +9748,7 @@ func (x *Reservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reservation.ProtoReflect.Descriptor instead.
 func (*Reservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *Reservation) GetDisk() []byte {
@@ -9649,7 +9784,7 @@ type Retired struct {
 
 func (x *Retired) Reset() {
 	*x = Retired{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9661,7 +9796,7 @@ func (x *Retired) String() string {
 func (*Retired) ProtoMessage() {}
 
 func (x *Retired) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9674,7 +9809,7 @@ func (x *Retired) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retired.ProtoReflect.Descriptor instead.
 func (*Retired) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *Retired) GetTarget() string {
@@ -9836,7 +9971,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9848,7 +9983,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9861,7 +9996,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *Command) GetKind() isCommand_Kind {
@@ -11731,7 +11866,7 @@ type BoundName struct {
 
 func (x *BoundName) Reset() {
 	*x = BoundName{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11743,7 +11878,7 @@ func (x *BoundName) String() string {
 func (*BoundName) ProtoMessage() {}
 
 func (x *BoundName) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11756,7 +11891,7 @@ func (x *BoundName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BoundName.ProtoReflect.Descriptor instead.
 func (*BoundName) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *BoundName) GetName() string {
@@ -11804,7 +11939,7 @@ type Init struct {
 
 func (x *Init) Reset() {
 	*x = Init{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11816,7 +11951,7 @@ func (x *Init) String() string {
 func (*Init) ProtoMessage() {}
 
 func (x *Init) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11829,7 +11964,7 @@ func (x *Init) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Init.ProtoReflect.Descriptor instead.
 func (*Init) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Init) GetClusterId() []byte {
@@ -11918,7 +12053,7 @@ type Start struct {
 
 func (x *Start) Reset() {
 	*x = Start{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11930,7 +12065,7 @@ func (x *Start) String() string {
 func (*Start) ProtoMessage() {}
 
 func (x *Start) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11943,7 +12078,7 @@ func (x *Start) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Start.ProtoReflect.Descriptor instead.
 func (*Start) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *Start) GetNode() uint32 {
@@ -12055,7 +12190,7 @@ type SeenLink struct {
 
 func (x *SeenLink) Reset() {
 	*x = SeenLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12067,7 +12202,7 @@ func (x *SeenLink) String() string {
 func (*SeenLink) ProtoMessage() {}
 
 func (x *SeenLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12080,7 +12215,7 @@ func (x *SeenLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeenLink.ProtoReflect.Descriptor instead.
 func (*SeenLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *SeenLink) GetGmap() uint32 {
@@ -12122,7 +12257,7 @@ type Join struct {
 
 func (x *Join) Reset() {
 	*x = Join{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12134,7 +12269,7 @@ func (x *Join) String() string {
 func (*Join) ProtoMessage() {}
 
 func (x *Join) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12147,7 +12282,7 @@ func (x *Join) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Join.ProtoReflect.Descriptor instead.
 func (*Join) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *Join) GetTokenHash() []byte {
@@ -12230,7 +12365,7 @@ type ReplaceNode struct {
 
 func (x *ReplaceNode) Reset() {
 	*x = ReplaceNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12242,7 +12377,7 @@ func (x *ReplaceNode) String() string {
 func (*ReplaceNode) ProtoMessage() {}
 
 func (x *ReplaceNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12255,7 +12390,7 @@ func (x *ReplaceNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceNode.ProtoReflect.Descriptor instead.
 func (*ReplaceNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *ReplaceNode) GetName() string {
@@ -12328,7 +12463,7 @@ type FoundBrick struct {
 
 func (x *FoundBrick) Reset() {
 	*x = FoundBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12340,7 +12475,7 @@ func (x *FoundBrick) String() string {
 func (*FoundBrick) ProtoMessage() {}
 
 func (x *FoundBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12353,7 +12488,7 @@ func (x *FoundBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundBrick.ProtoReflect.Descriptor instead.
 func (*FoundBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *FoundBrick) GetId() []byte {
@@ -12401,7 +12536,7 @@ type Leave struct {
 
 func (x *Leave) Reset() {
 	*x = Leave{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12413,7 +12548,7 @@ func (x *Leave) String() string {
 func (*Leave) ProtoMessage() {}
 
 func (x *Leave) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12426,7 +12561,7 @@ func (x *Leave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leave.ProtoReflect.Descriptor instead.
 func (*Leave) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *Leave) GetName() string {
@@ -12450,7 +12585,7 @@ type Confirm struct {
 
 func (x *Confirm) Reset() {
 	*x = Confirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12462,7 +12597,7 @@ func (x *Confirm) String() string {
 func (*Confirm) ProtoMessage() {}
 
 func (x *Confirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12475,7 +12610,7 @@ func (x *Confirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confirm.ProtoReflect.Descriptor instead.
 func (*Confirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *Confirm) GetNode() uint32 {
@@ -12532,7 +12667,7 @@ type OpenBrick struct {
 
 func (x *OpenBrick) Reset() {
 	*x = OpenBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12544,7 +12679,7 @@ func (x *OpenBrick) String() string {
 func (*OpenBrick) ProtoMessage() {}
 
 func (x *OpenBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12557,7 +12692,7 @@ func (x *OpenBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenBrick.ProtoReflect.Descriptor instead.
 func (*OpenBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *OpenBrick) GetNode() uint32 {
@@ -12642,7 +12777,7 @@ type BrickSequences struct {
 
 func (x *BrickSequences) Reset() {
 	*x = BrickSequences{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12654,7 +12789,7 @@ func (x *BrickSequences) String() string {
 func (*BrickSequences) ProtoMessage() {}
 
 func (x *BrickSequences) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12667,7 +12802,7 @@ func (x *BrickSequences) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSequences.ProtoReflect.Descriptor instead.
 func (*BrickSequences) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *BrickSequences) GetNode() uint32 {
@@ -12701,7 +12836,7 @@ type BrickSequence struct {
 
 func (x *BrickSequence) Reset() {
 	*x = BrickSequence{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12713,7 +12848,7 @@ func (x *BrickSequence) String() string {
 func (*BrickSequence) ProtoMessage() {}
 
 func (x *BrickSequence) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12726,7 +12861,7 @@ func (x *BrickSequence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSequence.ProtoReflect.Descriptor instead.
 func (*BrickSequence) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *BrickSequence) GetId() []byte {
@@ -12755,7 +12890,7 @@ type DrainBrick struct {
 
 func (x *DrainBrick) Reset() {
 	*x = DrainBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12767,7 +12902,7 @@ func (x *DrainBrick) String() string {
 func (*DrainBrick) ProtoMessage() {}
 
 func (x *DrainBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12780,7 +12915,7 @@ func (x *DrainBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBrick.ProtoReflect.Descriptor instead.
 func (*DrainBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *DrainBrick) GetNode() string {
@@ -12816,7 +12951,7 @@ type RemoveBrick struct {
 
 func (x *RemoveBrick) Reset() {
 	*x = RemoveBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12828,7 +12963,7 @@ func (x *RemoveBrick) String() string {
 func (*RemoveBrick) ProtoMessage() {}
 
 func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12841,7 +12976,7 @@ func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBrick.ProtoReflect.Descriptor instead.
 func (*RemoveBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *RemoveBrick) GetNode() string {
@@ -12880,7 +13015,7 @@ type ReplaceBrick struct {
 
 func (x *ReplaceBrick) Reset() {
 	*x = ReplaceBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12892,7 +13027,7 @@ func (x *ReplaceBrick) String() string {
 func (*ReplaceBrick) ProtoMessage() {}
 
 func (x *ReplaceBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12905,7 +13040,7 @@ func (x *ReplaceBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceBrick.ProtoReflect.Descriptor instead.
 func (*ReplaceBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *ReplaceBrick) GetNode() uint32 {
@@ -12955,7 +13090,7 @@ type BrickResponds struct {
 
 func (x *BrickResponds) Reset() {
 	*x = BrickResponds{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12967,7 +13102,7 @@ func (x *BrickResponds) String() string {
 func (*BrickResponds) ProtoMessage() {}
 
 func (x *BrickResponds) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12980,7 +13115,7 @@ func (x *BrickResponds) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickResponds.ProtoReflect.Descriptor instead.
 func (*BrickResponds) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *BrickResponds) GetNode() uint32 {
@@ -13017,7 +13152,7 @@ type Gap struct {
 
 func (x *Gap) Reset() {
 	*x = Gap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13029,7 +13164,7 @@ func (x *Gap) String() string {
 func (*Gap) ProtoMessage() {}
 
 func (x *Gap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13042,7 +13177,7 @@ func (x *Gap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gap.ProtoReflect.Descriptor instead.
 func (*Gap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *Gap) GetLinks() []byte {
@@ -13084,7 +13219,7 @@ type AcceptLoss struct {
 
 func (x *AcceptLoss) Reset() {
 	*x = AcceptLoss{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13096,7 +13231,7 @@ func (x *AcceptLoss) String() string {
 func (*AcceptLoss) ProtoMessage() {}
 
 func (x *AcceptLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13109,7 +13244,7 @@ func (x *AcceptLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptLoss.ProtoReflect.Descriptor instead.
 func (*AcceptLoss) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *AcceptLoss) GetBricks() []*LinkMember {
@@ -13138,7 +13273,7 @@ type SealsRestored struct {
 
 func (x *SealsRestored) Reset() {
 	*x = SealsRestored{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13150,7 +13285,7 @@ func (x *SealsRestored) String() string {
 func (*SealsRestored) ProtoMessage() {}
 
 func (x *SealsRestored) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13163,7 +13298,7 @@ func (x *SealsRestored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealsRestored.ProtoReflect.Descriptor instead.
 func (*SealsRestored) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *SealsRestored) GetGmap() uint32 {
@@ -13199,7 +13334,7 @@ type KeptCopies struct {
 
 func (x *KeptCopies) Reset() {
 	*x = KeptCopies{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13211,7 +13346,7 @@ func (x *KeptCopies) String() string {
 func (*KeptCopies) ProtoMessage() {}
 
 func (x *KeptCopies) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13224,7 +13359,7 @@ func (x *KeptCopies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptCopies.ProtoReflect.Descriptor instead.
 func (*KeptCopies) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *KeptCopies) GetGmap() uint32 {
@@ -13266,7 +13401,7 @@ type KeptCopy struct {
 
 func (x *KeptCopy) Reset() {
 	*x = KeptCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13278,7 +13413,7 @@ func (x *KeptCopy) String() string {
 func (*KeptCopy) ProtoMessage() {}
 
 func (x *KeptCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13291,7 +13426,7 @@ func (x *KeptCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptCopy.ProtoReflect.Descriptor instead.
 func (*KeptCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *KeptCopy) GetNode() uint32 {
@@ -13375,7 +13510,7 @@ type Salvage struct {
 
 func (x *Salvage) Reset() {
 	*x = Salvage{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13387,7 +13522,7 @@ func (x *Salvage) String() string {
 func (*Salvage) ProtoMessage() {}
 
 func (x *Salvage) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13400,7 +13535,7 @@ func (x *Salvage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Salvage.ProtoReflect.Descriptor instead.
 func (*Salvage) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *Salvage) GetDisk() []byte {
@@ -13435,7 +13570,7 @@ type UpdateKept struct {
 
 func (x *UpdateKept) Reset() {
 	*x = UpdateKept{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13447,7 +13582,7 @@ func (x *UpdateKept) String() string {
 func (*UpdateKept) ProtoMessage() {}
 
 func (x *UpdateKept) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13460,7 +13595,7 @@ func (x *UpdateKept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateKept.ProtoReflect.Descriptor instead.
 func (*UpdateKept) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *UpdateKept) GetGmap() uint32 {
@@ -13542,7 +13677,7 @@ type LostBlocks struct {
 
 func (x *LostBlocks) Reset() {
 	*x = LostBlocks{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13554,7 +13689,7 @@ func (x *LostBlocks) String() string {
 func (*LostBlocks) ProtoMessage() {}
 
 func (x *LostBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13567,7 +13702,7 @@ func (x *LostBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostBlocks.ProtoReflect.Descriptor instead.
 func (*LostBlocks) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *LostBlocks) GetGmap() uint32 {
@@ -13631,7 +13766,7 @@ type LostPart struct {
 
 func (x *LostPart) Reset() {
 	*x = LostPart{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13643,7 +13778,7 @@ func (x *LostPart) String() string {
 func (*LostPart) ProtoMessage() {}
 
 func (x *LostPart) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13656,7 +13791,7 @@ func (x *LostPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostPart.ProtoReflect.Descriptor instead.
 func (*LostPart) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *LostPart) GetDisk() []byte {
@@ -13699,7 +13834,7 @@ type OverwrittenGap struct {
 
 func (x *OverwrittenGap) Reset() {
 	*x = OverwrittenGap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13711,7 +13846,7 @@ func (x *OverwrittenGap) String() string {
 func (*OverwrittenGap) ProtoMessage() {}
 
 func (x *OverwrittenGap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13724,7 +13859,7 @@ func (x *OverwrittenGap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverwrittenGap.ProtoReflect.Descriptor instead.
 func (*OverwrittenGap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *OverwrittenGap) GetDisk() []byte {
@@ -13764,7 +13899,7 @@ type Reopen struct {
 
 func (x *Reopen) Reset() {
 	*x = Reopen{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13776,7 +13911,7 @@ func (x *Reopen) String() string {
 func (*Reopen) ProtoMessage() {}
 
 func (x *Reopen) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13789,7 +13924,7 @@ func (x *Reopen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reopen.ProtoReflect.Descriptor instead.
 func (*Reopen) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *Reopen) GetNode() uint32 {
@@ -13847,7 +13982,7 @@ type Reconfigure struct {
 
 func (x *Reconfigure) Reset() {
 	*x = Reconfigure{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13859,7 +13994,7 @@ func (x *Reconfigure) String() string {
 func (*Reconfigure) ProtoMessage() {}
 
 func (x *Reconfigure) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13872,7 +14007,7 @@ func (x *Reconfigure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reconfigure.ProtoReflect.Descriptor instead.
 func (*Reconfigure) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *Reconfigure) GetLinks() []*LinkChange {
@@ -13910,7 +14045,7 @@ type LinkChange struct {
 
 func (x *LinkChange) Reset() {
 	*x = LinkChange{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13922,7 +14057,7 @@ func (x *LinkChange) String() string {
 func (*LinkChange) ProtoMessage() {}
 
 func (x *LinkChange) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13935,7 +14070,7 @@ func (x *LinkChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkChange.ProtoReflect.Descriptor instead.
 func (*LinkChange) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *LinkChange) GetGmap() uint32 {
@@ -13998,7 +14133,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14010,7 +14145,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14023,7 +14158,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *Fence) GetGmap() uint32 {
@@ -14089,7 +14224,7 @@ type FenceConfirm struct {
 
 func (x *FenceConfirm) Reset() {
 	*x = FenceConfirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14101,7 +14236,7 @@ func (x *FenceConfirm) String() string {
 func (*FenceConfirm) ProtoMessage() {}
 
 func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14114,7 +14249,7 @@ func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceConfirm.ProtoReflect.Descriptor instead.
 func (*FenceConfirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *FenceConfirm) GetGmap() uint32 {
@@ -14166,7 +14301,7 @@ type Rejoined struct {
 
 func (x *Rejoined) Reset() {
 	*x = Rejoined{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14178,7 +14313,7 @@ func (x *Rejoined) String() string {
 func (*Rejoined) ProtoMessage() {}
 
 func (x *Rejoined) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14191,7 +14326,7 @@ func (x *Rejoined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rejoined.ProtoReflect.Descriptor instead.
 func (*Rejoined) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *Rejoined) GetGmap() uint32 {
@@ -14244,7 +14379,7 @@ type Diverged struct {
 
 func (x *Diverged) Reset() {
 	*x = Diverged{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14256,7 +14391,7 @@ func (x *Diverged) String() string {
 func (*Diverged) ProtoMessage() {}
 
 func (x *Diverged) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14269,7 +14404,7 @@ func (x *Diverged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Diverged.ProtoReflect.Descriptor instead.
 func (*Diverged) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *Diverged) GetGmap() uint32 {
@@ -14330,7 +14465,7 @@ type Filled struct {
 
 func (x *Filled) Reset() {
 	*x = Filled{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14342,7 +14477,7 @@ func (x *Filled) String() string {
 func (*Filled) ProtoMessage() {}
 
 func (x *Filled) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14355,7 +14490,7 @@ func (x *Filled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filled.ProtoReflect.Descriptor instead.
 func (*Filled) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *Filled) GetGmap() uint32 {
@@ -14423,7 +14558,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14435,7 +14570,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14448,7 +14583,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *AddMember) GetGmap() uint32 {
@@ -14509,7 +14644,7 @@ type DropMember struct {
 
 func (x *DropMember) Reset() {
 	*x = DropMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14521,7 +14656,7 @@ func (x *DropMember) String() string {
 func (*DropMember) ProtoMessage() {}
 
 func (x *DropMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14534,7 +14669,7 @@ func (x *DropMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropMember.ProtoReflect.Descriptor instead.
 func (*DropMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *DropMember) GetGmap() uint32 {
@@ -14593,7 +14728,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14605,7 +14740,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14618,7 +14753,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *MoveShards) GetGmap() uint32 {
@@ -14672,7 +14807,7 @@ type ShardsChecked struct {
 
 func (x *ShardsChecked) Reset() {
 	*x = ShardsChecked{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14684,7 +14819,7 @@ func (x *ShardsChecked) String() string {
 func (*ShardsChecked) ProtoMessage() {}
 
 func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14697,7 +14832,7 @@ func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardsChecked.ProtoReflect.Descriptor instead.
 func (*ShardsChecked) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *ShardsChecked) GetGmap() uint32 {
@@ -14759,7 +14894,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14771,7 +14906,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14784,7 +14919,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{143}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *Freeze) GetFamily() uint32 {
@@ -14807,7 +14942,7 @@ type SetScrub struct {
 
 func (x *SetScrub) Reset() {
 	*x = SetScrub{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14819,7 +14954,7 @@ func (x *SetScrub) String() string {
 func (*SetScrub) ProtoMessage() {}
 
 func (x *SetScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14832,7 +14967,7 @@ func (x *SetScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScrub.ProtoReflect.Descriptor instead.
 func (*SetScrub) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{144}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *SetScrub) GetEveryS() uint32 {
@@ -14886,7 +15021,7 @@ type Scrubbed struct {
 
 func (x *Scrubbed) Reset() {
 	*x = Scrubbed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14898,7 +15033,7 @@ func (x *Scrubbed) String() string {
 func (*Scrubbed) ProtoMessage() {}
 
 func (x *Scrubbed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14911,7 +15046,7 @@ func (x *Scrubbed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrubbed.ProtoReflect.Descriptor instead.
 func (*Scrubbed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{145}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *Scrubbed) GetGmap() uint32 {
@@ -15027,7 +15162,7 @@ type ScrubFinding struct {
 
 func (x *ScrubFinding) Reset() {
 	*x = ScrubFinding{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15039,7 +15174,7 @@ func (x *ScrubFinding) String() string {
 func (*ScrubFinding) ProtoMessage() {}
 
 func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15052,7 +15187,7 @@ func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubFinding.ProtoReflect.Descriptor instead.
 func (*ScrubFinding) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *ScrubFinding) GetKind() ScrubFindingKind {
@@ -15115,7 +15250,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15127,7 +15262,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15140,7 +15275,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{147}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *Drain) GetName() string {
@@ -15168,7 +15303,7 @@ type Maintain struct {
 
 func (x *Maintain) Reset() {
 	*x = Maintain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15180,7 +15315,7 @@ func (x *Maintain) String() string {
 func (*Maintain) ProtoMessage() {}
 
 func (x *Maintain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15193,7 +15328,7 @@ func (x *Maintain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Maintain.ProtoReflect.Descriptor instead.
 func (*Maintain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *Maintain) GetName() string {
@@ -15222,7 +15357,7 @@ type Rebalance struct {
 
 func (x *Rebalance) Reset() {
 	*x = Rebalance{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15234,7 +15369,7 @@ func (x *Rebalance) String() string {
 func (*Rebalance) ProtoMessage() {}
 
 func (x *Rebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15247,7 +15382,7 @@ func (x *Rebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebalance.ProtoReflect.Descriptor instead.
 func (*Rebalance) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{149}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *Rebalance) GetOff() bool {
@@ -15287,7 +15422,7 @@ type ForceLink struct {
 
 func (x *ForceLink) Reset() {
 	*x = ForceLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15299,7 +15434,7 @@ func (x *ForceLink) String() string {
 func (*ForceLink) ProtoMessage() {}
 
 func (x *ForceLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15312,7 +15447,7 @@ func (x *ForceLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceLink.ProtoReflect.Descriptor instead.
 func (*ForceLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{150}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *ForceLink) GetGmap() uint32 {
@@ -15368,7 +15503,7 @@ type BumpVVer struct {
 
 func (x *BumpVVer) Reset() {
 	*x = BumpVVer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15380,7 +15515,7 @@ func (x *BumpVVer) String() string {
 func (*BumpVVer) ProtoMessage() {}
 
 func (x *BumpVVer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15393,7 +15528,7 @@ func (x *BumpVVer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BumpVVer.ProtoReflect.Descriptor instead.
 func (*BumpVVer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{151}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *BumpVVer) GetDisk() []byte {
@@ -15423,7 +15558,7 @@ type CompleteBarrier struct {
 
 func (x *CompleteBarrier) Reset() {
 	*x = CompleteBarrier{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15435,7 +15570,7 @@ func (x *CompleteBarrier) String() string {
 func (*CompleteBarrier) ProtoMessage() {}
 
 func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15448,7 +15583,7 @@ func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteBarrier.ProtoReflect.Descriptor instead.
 func (*CompleteBarrier) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{152}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *CompleteBarrier) GetDisk() []byte {
@@ -15491,7 +15626,7 @@ type BarrierAnswer struct {
 
 func (x *BarrierAnswer) Reset() {
 	*x = BarrierAnswer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15503,7 +15638,7 @@ func (x *BarrierAnswer) String() string {
 func (*BarrierAnswer) ProtoMessage() {}
 
 func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15516,7 +15651,7 @@ func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BarrierAnswer.ProtoReflect.Descriptor instead.
 func (*BarrierAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{153}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *BarrierAnswer) GetGmap() uint32 {
@@ -15558,7 +15693,7 @@ type CreateToken struct {
 
 func (x *CreateToken) Reset() {
 	*x = CreateToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15570,7 +15705,7 @@ func (x *CreateToken) String() string {
 func (*CreateToken) ProtoMessage() {}
 
 func (x *CreateToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15583,7 +15718,7 @@ func (x *CreateToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateToken.ProtoReflect.Descriptor instead.
 func (*CreateToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{154}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *CreateToken) GetHash() []byte {
@@ -15616,7 +15751,7 @@ type DeleteToken struct {
 
 func (x *DeleteToken) Reset() {
 	*x = DeleteToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15628,7 +15763,7 @@ func (x *DeleteToken) String() string {
 func (*DeleteToken) ProtoMessage() {}
 
 func (x *DeleteToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15641,7 +15776,7 @@ func (x *DeleteToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteToken.ProtoReflect.Descriptor instead.
 func (*DeleteToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{155}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *DeleteToken) GetHash() []byte {
@@ -15661,7 +15796,7 @@ type RemoveAccess struct {
 
 func (x *RemoveAccess) Reset() {
 	*x = RemoveAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15673,7 +15808,7 @@ func (x *RemoveAccess) String() string {
 func (*RemoveAccess) ProtoMessage() {}
 
 func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15686,7 +15821,7 @@ func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveAccess.ProtoReflect.Descriptor instead.
 func (*RemoveAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{156}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *RemoveAccess) GetName() string {
@@ -15716,7 +15851,7 @@ type ChangeAccess struct {
 
 func (x *ChangeAccess) Reset() {
 	*x = ChangeAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15728,7 +15863,7 @@ func (x *ChangeAccess) String() string {
 func (*ChangeAccess) ProtoMessage() {}
 
 func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15741,7 +15876,7 @@ func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeAccess.ProtoReflect.Descriptor instead.
 func (*ChangeAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{157}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *ChangeAccess) GetName() string {
@@ -15786,7 +15921,7 @@ type NoteArrival struct {
 
 func (x *NoteArrival) Reset() {
 	*x = NoteArrival{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15798,7 +15933,7 @@ func (x *NoteArrival) String() string {
 func (*NoteArrival) ProtoMessage() {}
 
 func (x *NoteArrival) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15811,7 +15946,7 @@ func (x *NoteArrival) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteArrival.ProtoReflect.Descriptor instead.
 func (*NoteArrival) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{158}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *NoteArrival) GetDisk() string {
@@ -15866,7 +16001,7 @@ type SetCA struct {
 
 func (x *SetCA) Reset() {
 	*x = SetCA{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15878,7 +16013,7 @@ func (x *SetCA) String() string {
 func (*SetCA) ProtoMessage() {}
 
 func (x *SetCA) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15891,7 +16026,7 @@ func (x *SetCA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCA.ProtoReflect.Descriptor instead.
 func (*SetCA) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{159}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *SetCA) GetCertificate() []byte {
@@ -15965,7 +16100,7 @@ type UpdateNode struct {
 
 func (x *UpdateNode) Reset() {
 	*x = UpdateNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15977,7 +16112,7 @@ func (x *UpdateNode) String() string {
 func (*UpdateNode) ProtoMessage() {}
 
 func (x *UpdateNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15990,7 +16125,7 @@ func (x *UpdateNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNode.ProtoReflect.Descriptor instead.
 func (*UpdateNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{160}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *UpdateNode) GetNode() uint32 {
@@ -16052,7 +16187,7 @@ type SetTimeScale struct {
 
 func (x *SetTimeScale) Reset() {
 	*x = SetTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16064,7 +16199,7 @@ func (x *SetTimeScale) String() string {
 func (*SetTimeScale) ProtoMessage() {}
 
 func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16077,7 +16212,7 @@ func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeScale.ProtoReflect.Descriptor instead.
 func (*SetTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{161}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *SetTimeScale) GetPermille() uint32 {
@@ -16098,7 +16233,7 @@ type Classes struct {
 
 func (x *Classes) Reset() {
 	*x = Classes{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16110,7 +16245,7 @@ func (x *Classes) String() string {
 func (*Classes) ProtoMessage() {}
 
 func (x *Classes) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16123,7 +16258,7 @@ func (x *Classes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Classes.ProtoReflect.Descriptor instead.
 func (*Classes) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{162}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *Classes) GetCopies() string {
@@ -16151,7 +16286,7 @@ type SetBrickClass struct {
 
 func (x *SetBrickClass) Reset() {
 	*x = SetBrickClass{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16163,7 +16298,7 @@ func (x *SetBrickClass) String() string {
 func (*SetBrickClass) ProtoMessage() {}
 
 func (x *SetBrickClass) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16176,7 +16311,7 @@ func (x *SetBrickClass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBrickClass.ProtoReflect.Descriptor instead.
 func (*SetBrickClass) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{163}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *SetBrickClass) GetNode() string {
@@ -16212,7 +16347,7 @@ type RenameClass struct {
 
 func (x *RenameClass) Reset() {
 	*x = RenameClass{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16224,7 +16359,7 @@ func (x *RenameClass) String() string {
 func (*RenameClass) ProtoMessage() {}
 
 func (x *RenameClass) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16237,7 +16372,7 @@ func (x *RenameClass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameClass.ProtoReflect.Descriptor instead.
 func (*RenameClass) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{164}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *RenameClass) GetFrom() string {
@@ -16271,7 +16406,7 @@ type SetDefaultClass struct {
 
 func (x *SetDefaultClass) Reset() {
 	*x = SetDefaultClass{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16283,7 +16418,7 @@ func (x *SetDefaultClass) String() string {
 func (*SetDefaultClass) ProtoMessage() {}
 
 func (x *SetDefaultClass) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16296,7 +16431,7 @@ func (x *SetDefaultClass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetDefaultClass.ProtoReflect.Descriptor instead.
 func (*SetDefaultClass) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{165}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *SetDefaultClass) GetClass() string {
@@ -16316,7 +16451,7 @@ type RequireEncryption struct {
 
 func (x *RequireEncryption) Reset() {
 	*x = RequireEncryption{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16328,7 +16463,7 @@ func (x *RequireEncryption) String() string {
 func (*RequireEncryption) ProtoMessage() {}
 
 func (x *RequireEncryption) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16341,7 +16476,7 @@ func (x *RequireEncryption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequireEncryption.ProtoReflect.Descriptor instead.
 func (*RequireEncryption) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{166}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *RequireEncryption) GetOff() bool {
@@ -16361,7 +16496,7 @@ type AdvanceTimeScale struct {
 
 func (x *AdvanceTimeScale) Reset() {
 	*x = AdvanceTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16373,7 +16508,7 @@ func (x *AdvanceTimeScale) String() string {
 func (*AdvanceTimeScale) ProtoMessage() {}
 
 func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16386,7 +16521,7 @@ func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceTimeScale.ProtoReflect.Descriptor instead.
 func (*AdvanceTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{167}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *AdvanceTimeScale) GetStep() uint64 {
@@ -16406,7 +16541,7 @@ type Hosts struct {
 
 func (x *Hosts) Reset() {
 	*x = Hosts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16418,7 +16553,7 @@ func (x *Hosts) String() string {
 func (*Hosts) ProtoMessage() {}
 
 func (x *Hosts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16431,7 +16566,7 @@ func (x *Hosts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hosts.ProtoReflect.Descriptor instead.
 func (*Hosts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{168}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *Hosts) GetNames() []string {
@@ -16458,7 +16593,7 @@ type BrickFailed struct {
 
 func (x *BrickFailed) Reset() {
 	*x = BrickFailed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16470,7 +16605,7 @@ func (x *BrickFailed) String() string {
 func (*BrickFailed) ProtoMessage() {}
 
 func (x *BrickFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16483,7 +16618,7 @@ func (x *BrickFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickFailed.ProtoReflect.Descriptor instead.
 func (*BrickFailed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{169}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *BrickFailed) GetNode() uint32 {
@@ -16560,7 +16695,7 @@ type BrickSpace struct {
 
 func (x *BrickSpace) Reset() {
 	*x = BrickSpace{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16572,7 +16707,7 @@ func (x *BrickSpace) String() string {
 func (*BrickSpace) ProtoMessage() {}
 
 func (x *BrickSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16585,7 +16720,7 @@ func (x *BrickSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSpace.ProtoReflect.Descriptor instead.
 func (*BrickSpace) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{170}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *BrickSpace) GetNode() uint32 {
@@ -16667,7 +16802,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16679,7 +16814,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16692,7 +16827,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{171}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *Note) GetKind() string {
@@ -16780,7 +16915,7 @@ type CreateDisk struct {
 
 func (x *CreateDisk) Reset() {
 	*x = CreateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16792,7 +16927,7 @@ func (x *CreateDisk) String() string {
 func (*CreateDisk) ProtoMessage() {}
 
 func (x *CreateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16805,7 +16940,7 @@ func (x *CreateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateDisk.ProtoReflect.Descriptor instead.
 func (*CreateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{172}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *CreateDisk) GetId() []byte {
@@ -17021,7 +17156,7 @@ type StepCopy struct {
 
 func (x *StepCopy) Reset() {
 	*x = StepCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17033,7 +17168,7 @@ func (x *StepCopy) String() string {
 func (*StepCopy) ProtoMessage() {}
 
 func (x *StepCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17046,7 +17181,7 @@ func (x *StepCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCopy.ProtoReflect.Descriptor instead.
 func (*StepCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{173}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *StepCopy) GetDisk() []byte {
@@ -17117,7 +17252,7 @@ type AdvanceConversion struct {
 
 func (x *AdvanceConversion) Reset() {
 	*x = AdvanceConversion{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17129,7 +17264,7 @@ func (x *AdvanceConversion) String() string {
 func (*AdvanceConversion) ProtoMessage() {}
 
 func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17142,7 +17277,7 @@ func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceConversion.ProtoReflect.Descriptor instead.
 func (*AdvanceConversion) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{174}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *AdvanceConversion) GetDisk() []byte {
@@ -17180,7 +17315,7 @@ type CopyVerified struct {
 
 func (x *CopyVerified) Reset() {
 	*x = CopyVerified{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17192,7 +17327,7 @@ func (x *CopyVerified) String() string {
 func (*CopyVerified) ProtoMessage() {}
 
 func (x *CopyVerified) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17205,7 +17340,7 @@ func (x *CopyVerified) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyVerified.ProtoReflect.Descriptor instead.
 func (*CopyVerified) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{175}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *CopyVerified) GetDisk() []byte {
@@ -17253,7 +17388,7 @@ type ReleaseHold struct {
 
 func (x *ReleaseHold) Reset() {
 	*x = ReleaseHold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17265,7 +17400,7 @@ func (x *ReleaseHold) String() string {
 func (*ReleaseHold) ProtoMessage() {}
 
 func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17278,7 +17413,7 @@ func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseHold.ProtoReflect.Descriptor instead.
 func (*ReleaseHold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{176}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *ReleaseHold) GetCut() []byte {
@@ -17303,7 +17438,7 @@ type Cut struct {
 
 func (x *Cut) Reset() {
 	*x = Cut{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17315,7 +17450,7 @@ func (x *Cut) String() string {
 func (*Cut) ProtoMessage() {}
 
 func (x *Cut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17328,7 +17463,7 @@ func (x *Cut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cut.ProtoReflect.Descriptor instead.
 func (*Cut) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{177}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *Cut) GetCut() []byte {
@@ -17377,6 +17512,7 @@ type CutDisk struct {
 	OfCut            []byte                 `protobuf:"bytes,141,opt,name=of_cut,json=ofCut,proto3" json:"of_cut,omitempty"`                                     // for a snapshot from another cluster, its original cut
 	CreatedMs        int64                  `protobuf:"varint,142,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`                        // and its original time
 	BeforeShrink     bool                   `protobuf:"varint,410,opt,name=before_shrink,json=beforeShrink,proto3" json:"before_shrink,omitempty"`               // the epoch that ends goes into the trash, if that is on
+	Trash            TrashRule              `protobuf:"varint,411,opt,name=trash,proto3,enum=petal.meta.TrashRule" json:"trash,omitempty"`                       // since petal 0.5
 	SourceLostMs     *int64                 `protobuf:"varint,540,opt,name=source_lost_ms,json=sourceLostMs,proto3,oneof" json:"source_lost_ms,omitempty"`       // for a received snapshot, Disk.lost_ms of its source; 0 if that has no loss
 	SourceLastWrites bool                   `protobuf:"varint,541,opt,name=source_last_writes,json=sourceLastWrites,proto3" json:"source_last_writes,omitempty"` // Disk.last_writes of that source; only with source_lost_ms
 	unknownFields    protoimpl.UnknownFields
@@ -17385,7 +17521,7 @@ type CutDisk struct {
 
 func (x *CutDisk) Reset() {
 	*x = CutDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17397,7 +17533,7 @@ func (x *CutDisk) String() string {
 func (*CutDisk) ProtoMessage() {}
 
 func (x *CutDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17410,7 +17546,7 @@ func (x *CutDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDisk.ProtoReflect.Descriptor instead.
 func (*CutDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{178}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *CutDisk) GetDisk() []byte {
@@ -17476,6 +17612,13 @@ func (x *CutDisk) GetBeforeShrink() bool {
 	return false
 }
 
+func (x *CutDisk) GetTrash() TrashRule {
+	if x != nil {
+		return x.Trash
+	}
+	return TrashRule_TRASH_DISPLACE
+}
+
 func (x *CutDisk) GetSourceLostMs() int64 {
 	if x != nil && x.SourceLostMs != nil {
 		return *x.SourceLostMs
@@ -17500,7 +17643,7 @@ type GMapVersions struct {
 
 func (x *GMapVersions) Reset() {
 	*x = GMapVersions{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17512,7 +17655,7 @@ func (x *GMapVersions) String() string {
 func (*GMapVersions) ProtoMessage() {}
 
 func (x *GMapVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17525,7 +17668,7 @@ func (x *GMapVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMapVersions.ProtoReflect.Descriptor instead.
 func (*GMapVersions) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{179}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *GMapVersions) GetGmap() uint32 {
@@ -17551,7 +17694,7 @@ type RemoveSchedule struct {
 
 func (x *RemoveSchedule) Reset() {
 	*x = RemoveSchedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17563,7 +17706,7 @@ func (x *RemoveSchedule) String() string {
 func (*RemoveSchedule) ProtoMessage() {}
 
 func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17576,7 +17719,7 @@ func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSchedule.ProtoReflect.Descriptor instead.
 func (*RemoveSchedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{180}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{181}
 }
 
 func (x *RemoveSchedule) GetName() string {
@@ -17595,7 +17738,7 @@ type RemoveReplication struct {
 
 func (x *RemoveReplication) Reset() {
 	*x = RemoveReplication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17607,7 +17750,7 @@ func (x *RemoveReplication) String() string {
 func (*RemoveReplication) ProtoMessage() {}
 
 func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17620,7 +17763,7 @@ func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplication.ProtoReflect.Descriptor instead.
 func (*RemoveReplication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{181}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{182}
 }
 
 func (x *RemoveReplication) GetDisk() []byte {
@@ -17643,7 +17786,7 @@ type NoteReplicated struct {
 
 func (x *NoteReplicated) Reset() {
 	*x = NoteReplicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17655,7 +17798,7 @@ func (x *NoteReplicated) String() string {
 func (*NoteReplicated) ProtoMessage() {}
 
 func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17668,7 +17811,7 @@ func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteReplicated.ProtoReflect.Descriptor instead.
 func (*NoteReplicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{182}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *NoteReplicated) GetDisk() []byte {
@@ -17712,7 +17855,7 @@ type MergeEpoch struct {
 
 func (x *MergeEpoch) Reset() {
 	*x = MergeEpoch{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17724,7 +17867,7 @@ func (x *MergeEpoch) String() string {
 func (*MergeEpoch) ProtoMessage() {}
 
 func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17737,7 +17880,7 @@ func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeEpoch.ProtoReflect.Descriptor instead.
 func (*MergeEpoch) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{183}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{184}
 }
 
 func (x *MergeEpoch) GetFamily() uint32 {
@@ -17778,7 +17921,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17790,7 +17933,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17803,7 +17946,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{184}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{185}
 }
 
 func (x *DeleteSnapshot) GetDisk() string {
@@ -17843,7 +17986,7 @@ type UpdateDisk struct {
 
 func (x *UpdateDisk) Reset() {
 	*x = UpdateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17855,7 +17998,7 @@ func (x *UpdateDisk) String() string {
 func (*UpdateDisk) ProtoMessage() {}
 
 func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17868,7 +18011,7 @@ func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateDisk.ProtoReflect.Descriptor instead.
 func (*UpdateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{185}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{186}
 }
 
 func (x *UpdateDisk) GetName() string {
@@ -17979,15 +18122,16 @@ func (x *UpdateDisk) GetIfNoGaps() bool {
 type DeleteDisk struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	InUse         bool                   `protobuf:"varint,2,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"` // hosts may be logged in, and so may remember its LUNs
-	Snapshots     bool                   `protobuf:"varint,120,opt,name=snapshots,proto3" json:"snapshots,omitempty"`    // delete its snapshots too
+	InUse         bool                   `protobuf:"varint,2,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"`              // hosts may be logged in, and so may remember its LUNs
+	Snapshots     bool                   `protobuf:"varint,120,opt,name=snapshots,proto3" json:"snapshots,omitempty"`                 // delete its snapshots too
+	Trash         TrashRule              `protobuf:"varint,3,opt,name=trash,proto3,enum=petal.meta.TrashRule" json:"trash,omitempty"` // since petal 0.5
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DeleteDisk) Reset() {
 	*x = DeleteDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17999,7 +18143,7 @@ func (x *DeleteDisk) String() string {
 func (*DeleteDisk) ProtoMessage() {}
 
 func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18012,7 +18156,7 @@ func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDisk.ProtoReflect.Descriptor instead.
 func (*DeleteDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{186}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{187}
 }
 
 func (x *DeleteDisk) GetName() string {
@@ -18036,6 +18180,13 @@ func (x *DeleteDisk) GetSnapshots() bool {
 	return false
 }
 
+func (x *DeleteDisk) GetTrash() TrashRule {
+	if x != nil {
+		return x.Trash
+	}
+	return TrashRule_TRASH_DISPLACE
+}
+
 // Trash holds the settings and counters of the trash. Its entries are disks.
 type Trash struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -18050,7 +18201,7 @@ type Trash struct {
 
 func (x *Trash) Reset() {
 	*x = Trash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18062,7 +18213,7 @@ func (x *Trash) String() string {
 func (*Trash) ProtoMessage() {}
 
 func (x *Trash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18075,7 +18226,7 @@ func (x *Trash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trash.ProtoReflect.Descriptor instead.
 func (*Trash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{187}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{188}
 }
 
 func (x *Trash) GetKeepS() uint64 {
@@ -18127,7 +18278,7 @@ type TrashEntry struct {
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18139,7 +18290,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18152,7 +18303,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{188}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{189}
 }
 
 func (x *TrashEntry) GetNumber() uint64 {
@@ -18200,13 +18351,14 @@ func (x *TrashEntry) GetEnding() bool {
 type SetTrash struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	KeepS         uint64                 `protobuf:"varint,1,opt,name=keep_s,json=keepS,proto3" json:"keep_s,omitempty"` // 0 turns the trash off
+	Initial       bool                   `protobuf:"varint,2,opt,name=initial,proto3" json:"initial,omitempty"`          // the command has no effect if the trash has ever been set; since petal 0.5
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SetTrash) Reset() {
 	*x = SetTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18218,7 +18370,7 @@ func (x *SetTrash) String() string {
 func (*SetTrash) ProtoMessage() {}
 
 func (x *SetTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18231,7 +18383,7 @@ func (x *SetTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTrash.ProtoReflect.Descriptor instead.
 func (*SetTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{189}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{190}
 }
 
 func (x *SetTrash) GetKeepS() uint64 {
@@ -18239,6 +18391,13 @@ func (x *SetTrash) GetKeepS() uint64 {
 		return x.KeepS
 	}
 	return 0
+}
+
+func (x *SetTrash) GetInitial() bool {
+	if x != nil {
+		return x.Initial
+	}
+	return false
 }
 
 // ShortenTrash makes the pending change of the trash's settings take effect.
@@ -18250,7 +18409,7 @@ type ShortenTrash struct {
 
 func (x *ShortenTrash) Reset() {
 	*x = ShortenTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18262,7 +18421,7 @@ func (x *ShortenTrash) String() string {
 func (*ShortenTrash) ProtoMessage() {}
 
 func (x *ShortenTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18275,7 +18434,7 @@ func (x *ShortenTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenTrash.ProtoReflect.Descriptor instead.
 func (*ShortenTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{190}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{191}
 }
 
 type RestoreTrash struct {
@@ -18289,7 +18448,7 @@ type RestoreTrash struct {
 
 func (x *RestoreTrash) Reset() {
 	*x = RestoreTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18301,7 +18460,7 @@ func (x *RestoreTrash) String() string {
 func (*RestoreTrash) ProtoMessage() {}
 
 func (x *RestoreTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18314,7 +18473,7 @@ func (x *RestoreTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrash.ProtoReflect.Descriptor instead.
 func (*RestoreTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{191}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{192}
 }
 
 func (x *RestoreTrash) GetEntry() uint64 {
@@ -18349,7 +18508,7 @@ type EmptyTrash struct {
 
 func (x *EmptyTrash) Reset() {
 	*x = EmptyTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[192]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18361,7 +18520,7 @@ func (x *EmptyTrash) String() string {
 func (*EmptyTrash) ProtoMessage() {}
 
 func (x *EmptyTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[192]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18374,7 +18533,7 @@ func (x *EmptyTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmptyTrash.ProtoReflect.Descriptor instead.
 func (*EmptyTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{192}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *EmptyTrash) GetEntries() []uint64 {
@@ -18409,7 +18568,7 @@ type FamilyFreed struct {
 
 func (x *FamilyFreed) Reset() {
 	*x = FamilyFreed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[193]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18421,7 +18580,7 @@ func (x *FamilyFreed) String() string {
 func (*FamilyFreed) ProtoMessage() {}
 
 func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[193]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18434,7 +18593,7 @@ func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FamilyFreed.ProtoReflect.Descriptor instead.
 func (*FamilyFreed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{193}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{194}
 }
 
 func (x *FamilyFreed) GetFamily() uint32 {
@@ -18467,7 +18626,7 @@ type CreateTarget struct {
 
 func (x *CreateTarget) Reset() {
 	*x = CreateTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[194]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18479,7 +18638,7 @@ func (x *CreateTarget) String() string {
 func (*CreateTarget) ProtoMessage() {}
 
 func (x *CreateTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[194]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18492,7 +18651,7 @@ func (x *CreateTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTarget.ProtoReflect.Descriptor instead.
 func (*CreateTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{194}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *CreateTarget) GetName() string {
@@ -18512,7 +18671,7 @@ type DeleteTarget struct {
 
 func (x *DeleteTarget) Reset() {
 	*x = DeleteTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[195]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18524,7 +18683,7 @@ func (x *DeleteTarget) String() string {
 func (*DeleteTarget) ProtoMessage() {}
 
 func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[195]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18537,7 +18696,7 @@ func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTarget.ProtoReflect.Descriptor instead.
 func (*DeleteTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{195}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{196}
 }
 
 func (x *DeleteTarget) GetName() string {
@@ -18571,7 +18730,7 @@ type MapLun struct {
 
 func (x *MapLun) Reset() {
 	*x = MapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[196]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18583,7 +18742,7 @@ func (x *MapLun) String() string {
 func (*MapLun) ProtoMessage() {}
 
 func (x *MapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[196]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18596,7 +18755,7 @@ func (x *MapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLun.ProtoReflect.Descriptor instead.
 func (*MapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{196}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{197}
 }
 
 func (x *MapLun) GetTarget() string {
@@ -18674,7 +18833,7 @@ type UnmapLun struct {
 
 func (x *UnmapLun) Reset() {
 	*x = UnmapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[197]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18686,7 +18845,7 @@ func (x *UnmapLun) String() string {
 func (*UnmapLun) ProtoMessage() {}
 
 func (x *UnmapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[197]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18699,7 +18858,7 @@ func (x *UnmapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLun.ProtoReflect.Descriptor instead.
 func (*UnmapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{197}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *UnmapLun) GetTarget() string {
@@ -18742,7 +18901,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[198]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18754,7 +18913,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[198]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18767,7 +18926,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{198}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{199}
 }
 
 func (x *SetAcl) GetTarget() string {
@@ -18810,7 +18969,7 @@ type SetChap struct {
 
 func (x *SetChap) Reset() {
 	*x = SetChap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[199]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18822,7 +18981,7 @@ func (x *SetChap) String() string {
 func (*SetChap) ProtoMessage() {}
 
 func (x *SetChap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[199]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18835,7 +18994,7 @@ func (x *SetChap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChap.ProtoReflect.Descriptor instead.
 func (*SetChap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{199}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *SetChap) GetTarget() string {
@@ -18864,7 +19023,7 @@ type SwapReservation struct {
 
 func (x *SwapReservation) Reset() {
 	*x = SwapReservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[200]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18876,7 +19035,7 @@ func (x *SwapReservation) String() string {
 func (*SwapReservation) ProtoMessage() {}
 
 func (x *SwapReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[200]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18889,7 +19048,7 @@ func (x *SwapReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwapReservation.ProtoReflect.Descriptor instead.
 func (*SwapReservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{200}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{201}
 }
 
 func (x *SwapReservation) GetDisk() []byte {
@@ -18944,7 +19103,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[201]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18956,7 +19115,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[201]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18969,7 +19128,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{201}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{202}
 }
 
 func (x *Message) GetKind() isMessage_Kind {
@@ -19165,7 +19324,7 @@ type Forgot struct {
 
 func (x *Forgot) Reset() {
 	*x = Forgot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[202]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19177,7 +19336,7 @@ func (x *Forgot) String() string {
 func (*Forgot) ProtoMessage() {}
 
 func (x *Forgot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[202]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19190,7 +19349,7 @@ func (x *Forgot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forgot.ProtoReflect.Descriptor instead.
 func (*Forgot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{202}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *Forgot) GetLast() uint64 {
@@ -19215,7 +19374,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[203]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19227,7 +19386,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[203]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19240,7 +19399,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{203}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{204}
 }
 
 func (x *Renew) GetSentNs() int64 {
@@ -19297,7 +19456,7 @@ type Observed struct {
 
 func (x *Observed) Reset() {
 	*x = Observed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[204]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19309,7 +19468,7 @@ func (x *Observed) String() string {
 func (*Observed) ProtoMessage() {}
 
 func (x *Observed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[204]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19322,7 +19481,7 @@ func (x *Observed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Observed.ProtoReflect.Descriptor instead.
 func (*Observed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{204}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{205}
 }
 
 func (x *Observed) GetFindings() []*Finding {
@@ -19361,7 +19520,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[205]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19373,7 +19532,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[205]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19386,7 +19545,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{205}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{206}
 }
 
 func (x *Finding) GetNode() uint32 {
@@ -19449,7 +19608,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[206]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19461,7 +19620,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[206]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19474,7 +19633,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{206}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{207}
 }
 
 func (x *Grant) GetSentNs() int64 {
@@ -19550,7 +19709,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[207]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19562,7 +19721,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[207]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19575,7 +19734,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{207}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{208}
 }
 
 func (x *Propose) GetProposal() []byte {
@@ -19600,7 +19759,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[208]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19612,7 +19771,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[208]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19625,7 +19784,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{208}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{209}
 }
 
 func (x *Refused) GetSession() uint64 {
@@ -19685,7 +19844,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[209]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19697,7 +19856,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[209]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19710,7 +19869,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{209}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{210}
 }
 
 func (x *Piece) GetId() uint64 {
@@ -19765,7 +19924,7 @@ type PieceAck struct {
 
 func (x *PieceAck) Reset() {
 	*x = PieceAck{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[210]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19777,7 +19936,7 @@ func (x *PieceAck) String() string {
 func (*PieceAck) ProtoMessage() {}
 
 func (x *PieceAck) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[210]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19790,7 +19949,7 @@ func (x *PieceAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PieceAck.ProtoReflect.Descriptor instead.
 func (*PieceAck) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{210}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{211}
 }
 
 func (x *PieceAck) GetId() uint64 {
@@ -19822,7 +19981,7 @@ type Complaint struct {
 
 func (x *Complaint) Reset() {
 	*x = Complaint{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[211]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19834,7 +19993,7 @@ func (x *Complaint) String() string {
 func (*Complaint) ProtoMessage() {}
 
 func (x *Complaint) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[211]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19847,7 +20006,7 @@ func (x *Complaint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complaint.ProtoReflect.Descriptor instead.
 func (*Complaint) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{211}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{212}
 }
 
 func (x *Complaint) GetGmap() uint32 {
@@ -19902,7 +20061,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[212]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19914,7 +20073,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[212]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19927,7 +20086,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{212}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{213}
 }
 
 func (x *Release) GetIncarnation() uint64 {
@@ -19948,7 +20107,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[213]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19960,7 +20119,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[213]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19973,7 +20132,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{213}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{214}
 }
 
 func (x *Death) GetNode() uint32 {
@@ -20004,7 +20163,7 @@ type ChangeHost_Gift struct {
 
 func (x *ChangeHost_Gift) Reset() {
 	*x = ChangeHost_Gift{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[214]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20016,7 +20175,7 @@ func (x *ChangeHost_Gift) String() string {
 func (*ChangeHost_Gift) ProtoMessage() {}
 
 func (x *ChangeHost_Gift) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[214]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20029,7 +20188,7 @@ func (x *ChangeHost_Gift) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeHost_Gift.ProtoReflect.Descriptor instead.
 func (*ChangeHost_Gift) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93, 0}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94, 0}
 }
 
 func (x *ChangeHost_Gift) GetDisk() string {
@@ -20083,7 +20242,7 @@ type LimitTarget_Texts struct {
 
 func (x *LimitTarget_Texts) Reset() {
 	*x = LimitTarget_Texts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[215]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[216]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20095,7 +20254,7 @@ func (x *LimitTarget_Texts) String() string {
 func (*LimitTarget_Texts) ProtoMessage() {}
 
 func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[215]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[216]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20108,7 +20267,7 @@ func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget_Texts.ProtoReflect.Descriptor instead.
 func (*LimitTarget_Texts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96, 0}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97, 0}
 }
 
 func (x *LimitTarget_Texts) GetAll() []string {
@@ -20127,7 +20286,7 @@ type LimitTarget_Numbers struct {
 
 func (x *LimitTarget_Numbers) Reset() {
 	*x = LimitTarget_Numbers{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[216]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[217]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20139,7 +20298,7 @@ func (x *LimitTarget_Numbers) String() string {
 func (*LimitTarget_Numbers) ProtoMessage() {}
 
 func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[216]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[217]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20152,7 +20311,7 @@ func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget_Numbers.ProtoReflect.Descriptor instead.
 func (*LimitTarget_Numbers) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96, 1}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97, 1}
 }
 
 func (x *LimitTarget_Numbers) GetAll() []uint32 {
@@ -20197,7 +20356,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12'\n" +
-	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\xde\x17\n" +
+	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\x99\x18\n" +
 	"\x05State\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1f\n" +
@@ -20240,7 +20399,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06access\x18n \x03(\v2\x12.petal.meta.AccessR\x06access\x12E\n" +
 	"\x10initiator_groups\x18s \x03(\v2\x1a.petal.meta.InitiatorGroupR\x0finitiatorGroups\x126\n" +
 	"\tsnapshots\x18x \x03(\v2\x18.petal.meta.DiskSnapshotR\tsnapshots\x12&\n" +
-	"\x05holds\x18y \x03(\v2\x10.petal.meta.HoldR\x05holds\x123\n" +
+	"\x05holds\x18y \x03(\v2\x10.petal.meta.HoldR\x05holds\x129\n" +
+	"\fformer_plans\x18z \x03(\v2\x16.petal.meta.FormerPlanR\vformerPlans\x123\n" +
 	"\tschedules\x18\x82\x01 \x03(\v2\x14.petal.meta.ScheduleR\tschedules\x12(\n" +
 	"\x05clock\x18\xa4\x03 \x01(\v2\x11.petal.meta.ClockR\x05clock\x12&\n" +
 	"\flock_limit_s\x18\xa5\x03 \x01(\x04H\x00R\n" +
@@ -20685,7 +20845,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x18\n" +
 	"\ahistory\x18\x03 \x01(\fR\ahistory\x12\x14\n" +
 	"\x05alarm\x18\x04 \x01(\tR\x05alarm\x12\x18\n" +
-	"\adismiss\x18\x05 \x01(\bR\adismiss\"\xa4\x03\n" +
+	"\adismiss\x18\x05 \x01(\bR\adismiss\"\xba\x03\n" +
 	"\vReplication\x12\x14\n" +
 	"\x05disks\x18\x01 \x03(\fR\x05disks\x12\x14\n" +
 	"\x05names\x18\x02 \x03(\tR\x05names\x12\x0e\n" +
@@ -20700,7 +20860,15 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\tnext_keep\x18\x94\x05 \x01(\rR\bnextKeep\x122\n" +
 	"\tnext_from\x18\x95\x05 \x01(\v2\x14.petal.meta.DeadlineR\bnextFrom\x12\x1d\n" +
 	"\tuncounted\x18\x96\x05 \x01(\bR\tuncounted\x12\x15\n" +
-	"\x05limit\x18\xb4\x06 \x01(\x04R\x05limit\"\xbc\x01\n" +
+	"\x05limit\x18\xb4\x06 \x01(\x04R\x05limit\x12\x14\n" +
+	"\x05bases\x18\t \x03(\fR\x05bases\"\xca\x01\n" +
+	"\n" +
+	"FormerPlan\x12\x16\n" +
+	"\x06absent\x18\x01 \x03(\fR\x06absent\x120\n" +
+	"\bschedule\x18\x02 \x01(\v2\x14.petal.meta.ScheduleR\bschedule\x127\n" +
+	"\vbackup_plan\x18\x03 \x01(\v2\x16.petal.meta.BackupPlanR\n" +
+	"backupPlan\x129\n" +
+	"\vreplication\x18\x04 \x01(\v2\x17.petal.meta.ReplicationR\vreplication\"\xbc\x01\n" +
 	"\n" +
 	"Replicated\x12\x12\n" +
 	"\x04sent\x18\x01 \x01(\fR\x04sent\x12\x17\n" +
@@ -21713,7 +21881,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05disks\x18\x02 \x03(\v2\x13.petal.meta.CutDiskR\x05disks\x124\n" +
 	"\bversions\x18\x03 \x03(\v2\x18.petal.meta.GMapVersionsR\bversions\x12\x16\n" +
 	"\x06labels\x18\x04 \x03(\tR\x06labels\x12\x17\n" +
-	"\ahold_on\x18\x05 \x01(\bR\x06holdOn\"\x89\x03\n" +
+	"\ahold_on\x18\x05 \x01(\bR\x06holdOn\"\xb7\x03\n" +
 	"\aCutDisk\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x1a\n" +
 	"\bsnapshot\x18\x02 \x01(\tR\bsnapshot\x12\x17\n" +
@@ -21725,7 +21893,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06of_cut\x18\x8d\x01 \x01(\fR\x05ofCut\x12\x1e\n" +
 	"\n" +
 	"created_ms\x18\x8e\x01 \x01(\x03R\tcreatedMs\x12$\n" +
-	"\rbefore_shrink\x18\x9a\x03 \x01(\bR\fbeforeShrink\x12*\n" +
+	"\rbefore_shrink\x18\x9a\x03 \x01(\bR\fbeforeShrink\x12,\n" +
+	"\x05trash\x18\x9b\x03 \x01(\x0e2\x15.petal.meta.TrashRuleR\x05trash\x12*\n" +
 	"\x0esource_lost_ms\x18\x9c\x04 \x01(\x03H\x00R\fsourceLostMs\x88\x01\x01\x12-\n" +
 	"\x12source_last_writes\x18\x9d\x04 \x01(\bR\x10sourceLastWritesB\x11\n" +
 	"\x0f_source_lost_ms\"4\n" +
@@ -21779,12 +21948,13 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"\b_if_sizeB\t\n" +
 	"\a_by_mapB\t\n" +
-	"\a_sender\"U\n" +
+	"\a_sender\"\x82\x01\n" +
 	"\n" +
 	"DeleteDisk\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x15\n" +
 	"\x06in_use\x18\x02 \x01(\bR\x05inUse\x12\x1c\n" +
-	"\tsnapshots\x18x \x01(\bR\tsnapshots\"\x97\x01\n" +
+	"\tsnapshots\x18x \x01(\bR\tsnapshots\x12+\n" +
+	"\x05trash\x18\x03 \x01(\x0e2\x15.petal.meta.TrashRuleR\x05trash\"\x97\x01\n" +
 	"\x05Trash\x12\x15\n" +
 	"\x06keep_s\x18\x01 \x01(\x04R\x05keepS\x12\x15\n" +
 	"\x06next_s\x18\x02 \x01(\x04R\x05nextS\x121\n" +
@@ -21798,9 +21968,10 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x02of\x18\x03 \x01(\fR\x02of\x12\x19\n" +
 	"\bsince_ms\x18\x04 \x01(\x03R\asinceMs\x12.\n" +
 	"\aexpires\x18\x05 \x01(\v2\x14.petal.meta.DeadlineR\aexpires\x12\x16\n" +
-	"\x06ending\x18\x06 \x01(\bR\x06ending\"!\n" +
+	"\x06ending\x18\x06 \x01(\bR\x06ending\";\n" +
 	"\bSetTrash\x12\x15\n" +
-	"\x06keep_s\x18\x01 \x01(\x04R\x05keepS\"\x0e\n" +
+	"\x06keep_s\x18\x01 \x01(\x04R\x05keepS\x12\x18\n" +
+	"\ainitial\x18\x02 \x01(\bR\ainitial\"\x0e\n" +
 	"\fShortenTrash\"T\n" +
 	"\fRestoreTrash\x12\x14\n" +
 	"\x05entry\x18\x01 \x01(\x04R\x05entry\x12\x12\n" +
@@ -21967,7 +22138,12 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aLunRule\x12\x0f\n" +
 	"\vNEVER_AGAIN\x10\x00\x12\t\n" +
 	"\x05AVOID\x10\x01\x12\x12\n" +
-	"\x0eRESET_IF_EMPTY\x10\x02B\x1bZ\x19petal/cluster/meta/metapbb\x06proto3"
+	"\x0eRESET_IF_EMPTY\x10\x02*A\n" +
+	"\tTrashRule\x12\x12\n" +
+	"\x0eTRASH_DISPLACE\x10\x00\x12\x0e\n" +
+	"\n" +
+	"TRASH_KEEP\x10\x01\x12\x10\n" +
+	"\fTRASH_BYPASS\x10\x02B\x1bZ\x19petal/cluster/meta/metapbb\x06proto3"
 
 var (
 	file_cluster_meta_metapb_meta_proto_rawDescOnce sync.Once
@@ -21981,8 +22157,8 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 	return file_cluster_meta_metapb_meta_proto_rawDescData
 }
 
-var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 217)
+var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
+var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 218)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(NodeKind)(0),               // 0: petal.meta.NodeKind
 	(MadeTokens)(0),             // 1: petal.meta.MadeTokens
@@ -21991,534 +22167,542 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(ScrubFindingKind)(0),       // 4: petal.meta.ScrubFindingKind
 	(ReplicaRule)(0),            // 5: petal.meta.ReplicaRule
 	(LunRule)(0),                // 6: petal.meta.LunRule
-	(EmptyTrash_Reason)(0),      // 7: petal.meta.EmptyTrash.Reason
-	(*Record)(nil),              // 8: petal.meta.Record
-	(*Hard)(nil),                // 9: petal.meta.Hard
-	(*LogEntry)(nil),            // 10: petal.meta.LogEntry
-	(*Mark)(nil),                // 11: petal.meta.Mark
-	(*Proposal)(nil),            // 12: petal.meta.Proposal
-	(*Snapshot)(nil),            // 13: petal.meta.Snapshot
-	(*State)(nil),               // 14: petal.meta.State
-	(*Delivery)(nil),            // 15: petal.meta.Delivery
-	(*Destination)(nil),         // 16: petal.meta.Destination
-	(*SetDestination)(nil),      // 17: petal.meta.SetDestination
-	(*DropDestination)(nil),     // 18: petal.meta.DropDestination
-	(*People)(nil),              // 19: petal.meta.People
-	(*User)(nil),                // 20: petal.meta.User
-	(*LoginLink)(nil),           // 21: petal.meta.LoginLink
-	(*OpenID)(nil),              // 22: petal.meta.OpenID
-	(*AddUser)(nil),             // 23: petal.meta.AddUser
-	(*ChangeUser)(nil),          // 24: petal.meta.ChangeUser
-	(*RemoveUser)(nil),          // 25: petal.meta.RemoveUser
-	(*CreateLoginLink)(nil),     // 26: petal.meta.CreateLoginLink
-	(*UseLoginLink)(nil),        // 27: petal.meta.UseLoginLink
-	(*SetOpenID)(nil),           // 28: petal.meta.SetOpenID
-	(*Trouble)(nil),             // 29: petal.meta.Trouble
-	(*Guard)(nil),               // 30: petal.meta.Guard
-	(*RecreateRules)(nil),       // 31: petal.meta.RecreateRules
-	(*RenameSnapshot)(nil),      // 32: petal.meta.RenameSnapshot
-	(*Recovered)(nil),           // 33: petal.meta.Recovered
-	(*Former)(nil),              // 34: petal.meta.Former
-	(*Trust)(nil),               // 35: petal.meta.Trust
-	(*NodeKey)(nil),             // 36: petal.meta.NodeKey
-	(*Conf)(nil),                // 37: petal.meta.Conf
-	(*Session)(nil),             // 38: petal.meta.Session
-	(*Node)(nil),                // 39: petal.meta.Node
-	(*Brick)(nil),               // 40: petal.meta.Brick
-	(*Link)(nil),                // 41: petal.meta.Link
-	(*LinkMember)(nil),          // 42: petal.meta.LinkMember
-	(*Shards)(nil),              // 43: petal.meta.Shards
-	(*ShardPlace)(nil),          // 44: petal.meta.ShardPlace
-	(*Scrub)(nil),               // 45: petal.meta.Scrub
-	(*ScrubWindow)(nil),         // 46: petal.meta.ScrubWindow
-	(*Token)(nil),               // 47: petal.meta.Token
-	(*Access)(nil),              // 48: petal.meta.Access
-	(*Event)(nil),               // 49: petal.meta.Event
-	(*About)(nil),               // 50: petal.meta.About
-	(*GMap)(nil),                // 51: petal.meta.GMap
-	(*Family)(nil),              // 52: petal.meta.Family
-	(*Epoch)(nil),               // 53: petal.meta.Epoch
-	(*Reference)(nil),           // 54: petal.meta.Reference
-	(*AddReference)(nil),        // 55: petal.meta.AddReference
-	(*DiskSnapshot)(nil),        // 56: petal.meta.DiskSnapshot
-	(*Schedule)(nil),            // 57: petal.meta.Schedule
-	(*Clock)(nil),               // 58: petal.meta.Clock
-	(*Deadline)(nil),            // 59: petal.meta.Deadline
-	(*AdvanceClock)(nil),        // 60: petal.meta.AdvanceClock
-	(*LockSnapshot)(nil),        // 61: petal.meta.LockSnapshot
-	(*SetLockLimit)(nil),        // 62: petal.meta.SetLockLimit
-	(*PendingSchedule)(nil),     // 63: petal.meta.PendingSchedule
-	(*AutoLock)(nil),            // 64: petal.meta.AutoLock
-	(*SetAutoLock)(nil),         // 65: petal.meta.SetAutoLock
-	(*RecordRewrites)(nil),      // 66: petal.meta.RecordRewrites
-	(*Replication)(nil),         // 67: petal.meta.Replication
-	(*Replicated)(nil),          // 68: petal.meta.Replicated
-	(*BackupStore)(nil),         // 69: petal.meta.BackupStore
-	(*SetBackupStore)(nil),      // 70: petal.meta.SetBackupStore
-	(*BackupProof)(nil),         // 71: petal.meta.BackupProof
-	(*BackupDamage)(nil),        // 72: petal.meta.BackupDamage
-	(*NoteProof)(nil),           // 73: petal.meta.NoteProof
-	(*RemoveBackupStore)(nil),   // 74: petal.meta.RemoveBackupStore
-	(*BackupPlan)(nil),          // 75: petal.meta.BackupPlan
-	(*BackupResult)(nil),        // 76: petal.meta.BackupResult
-	(*RemoveBackupPlan)(nil),    // 77: petal.meta.RemoveBackupPlan
-	(*NoteBackup)(nil),          // 78: petal.meta.NoteBackup
-	(*Policy)(nil),              // 79: petal.meta.Policy
-	(*SetPolicy)(nil),           // 80: petal.meta.SetPolicy
-	(*RemovePolicy)(nil),        // 81: petal.meta.RemovePolicy
-	(*ReleaseDisks)(nil),        // 82: petal.meta.ReleaseDisks
-	(*BackupsDeleted)(nil),      // 83: petal.meta.BackupsDeleted
-	(*PendingPolicy)(nil),       // 84: petal.meta.PendingPolicy
-	(*PolicyMember)(nil),        // 85: petal.meta.PolicyMember
-	(*ExpiringBackups)(nil),     // 86: petal.meta.ExpiringBackups
-	(*Hold)(nil),                // 87: petal.meta.Hold
-	(*Disk)(nil),                // 88: petal.meta.Disk
-	(*Limits)(nil),              // 89: petal.meta.Limits
-	(*Restore)(nil),             // 90: petal.meta.Restore
-	(*RestoreStatus)(nil),       // 91: petal.meta.RestoreStatus
-	(*NoteRestore)(nil),         // 92: petal.meta.NoteRestore
-	(*CancelRestore)(nil),       // 93: petal.meta.CancelRestore
-	(*DiskCopy)(nil),            // 94: petal.meta.DiskCopy
-	(*Conversion)(nil),          // 95: petal.meta.Conversion
-	(*Lun)(nil),                 // 96: petal.meta.Lun
-	(*Chap)(nil),                // 97: petal.meta.Chap
-	(*Target)(nil),              // 98: petal.meta.Target
-	(*InitiatorGroup)(nil),      // 99: petal.meta.InitiatorGroup
-	(*HostSecret)(nil),          // 100: petal.meta.HostSecret
-	(*ChangeHost)(nil),          // 101: petal.meta.ChangeHost
-	(*ChapUser)(nil),            // 102: petal.meta.ChapUser
-	(*ChangeGroup)(nil),         // 103: petal.meta.ChangeGroup
-	(*LimitTarget)(nil),         // 104: petal.meta.LimitTarget
-	(*MaskLun)(nil),             // 105: petal.meta.MaskLun
-	(*SetChapUser)(nil),         // 106: petal.meta.SetChapUser
-	(*RenameTarget)(nil),        // 107: petal.meta.RenameTarget
-	(*Reencrypt)(nil),           // 108: petal.meta.Reencrypt
-	(*Reencrypted)(nil),         // 109: petal.meta.Reencrypted
-	(*Reservation)(nil),         // 110: petal.meta.Reservation
-	(*Retired)(nil),             // 111: petal.meta.Retired
-	(*Command)(nil),             // 112: petal.meta.Command
-	(*BoundName)(nil),           // 113: petal.meta.BoundName
-	(*Init)(nil),                // 114: petal.meta.Init
-	(*Start)(nil),               // 115: petal.meta.Start
-	(*SeenLink)(nil),            // 116: petal.meta.SeenLink
-	(*Join)(nil),                // 117: petal.meta.Join
-	(*ReplaceNode)(nil),         // 118: petal.meta.ReplaceNode
-	(*FoundBrick)(nil),          // 119: petal.meta.FoundBrick
-	(*Leave)(nil),               // 120: petal.meta.Leave
-	(*Confirm)(nil),             // 121: petal.meta.Confirm
-	(*OpenBrick)(nil),           // 122: petal.meta.OpenBrick
-	(*BrickSequences)(nil),      // 123: petal.meta.BrickSequences
-	(*BrickSequence)(nil),       // 124: petal.meta.BrickSequence
-	(*DrainBrick)(nil),          // 125: petal.meta.DrainBrick
-	(*RemoveBrick)(nil),         // 126: petal.meta.RemoveBrick
-	(*ReplaceBrick)(nil),        // 127: petal.meta.ReplaceBrick
-	(*BrickResponds)(nil),       // 128: petal.meta.BrickResponds
-	(*Gap)(nil),                 // 129: petal.meta.Gap
-	(*AcceptLoss)(nil),          // 130: petal.meta.AcceptLoss
-	(*SealsRestored)(nil),       // 131: petal.meta.SealsRestored
-	(*KeptCopies)(nil),          // 132: petal.meta.KeptCopies
-	(*KeptCopy)(nil),            // 133: petal.meta.KeptCopy
-	(*Salvage)(nil),             // 134: petal.meta.Salvage
-	(*UpdateKept)(nil),          // 135: petal.meta.UpdateKept
-	(*LostBlocks)(nil),          // 136: petal.meta.LostBlocks
-	(*LostPart)(nil),            // 137: petal.meta.LostPart
-	(*OverwrittenGap)(nil),      // 138: petal.meta.OverwrittenGap
-	(*Reopen)(nil),              // 139: petal.meta.Reopen
-	(*Reconfigure)(nil),         // 140: petal.meta.Reconfigure
-	(*LinkChange)(nil),          // 141: petal.meta.LinkChange
-	(*Fence)(nil),               // 142: petal.meta.Fence
-	(*FenceConfirm)(nil),        // 143: petal.meta.FenceConfirm
-	(*Rejoined)(nil),            // 144: petal.meta.Rejoined
-	(*Diverged)(nil),            // 145: petal.meta.Diverged
-	(*Filled)(nil),              // 146: petal.meta.Filled
-	(*AddMember)(nil),           // 147: petal.meta.AddMember
-	(*DropMember)(nil),          // 148: petal.meta.DropMember
-	(*MoveShards)(nil),          // 149: petal.meta.MoveShards
-	(*ShardsChecked)(nil),       // 150: petal.meta.ShardsChecked
-	(*Freeze)(nil),              // 151: petal.meta.Freeze
-	(*SetScrub)(nil),            // 152: petal.meta.SetScrub
-	(*Scrubbed)(nil),            // 153: petal.meta.Scrubbed
-	(*ScrubFinding)(nil),        // 154: petal.meta.ScrubFinding
-	(*Drain)(nil),               // 155: petal.meta.Drain
-	(*Maintain)(nil),            // 156: petal.meta.Maintain
-	(*Rebalance)(nil),           // 157: petal.meta.Rebalance
-	(*ForceLink)(nil),           // 158: petal.meta.ForceLink
-	(*BumpVVer)(nil),            // 159: petal.meta.BumpVVer
-	(*CompleteBarrier)(nil),     // 160: petal.meta.CompleteBarrier
-	(*BarrierAnswer)(nil),       // 161: petal.meta.BarrierAnswer
-	(*CreateToken)(nil),         // 162: petal.meta.CreateToken
-	(*DeleteToken)(nil),         // 163: petal.meta.DeleteToken
-	(*RemoveAccess)(nil),        // 164: petal.meta.RemoveAccess
-	(*ChangeAccess)(nil),        // 165: petal.meta.ChangeAccess
-	(*NoteArrival)(nil),         // 166: petal.meta.NoteArrival
-	(*SetCA)(nil),               // 167: petal.meta.SetCA
-	(*UpdateNode)(nil),          // 168: petal.meta.UpdateNode
-	(*SetTimeScale)(nil),        // 169: petal.meta.SetTimeScale
-	(*Classes)(nil),             // 170: petal.meta.Classes
-	(*SetBrickClass)(nil),       // 171: petal.meta.SetBrickClass
-	(*RenameClass)(nil),         // 172: petal.meta.RenameClass
-	(*SetDefaultClass)(nil),     // 173: petal.meta.SetDefaultClass
-	(*RequireEncryption)(nil),   // 174: petal.meta.RequireEncryption
-	(*AdvanceTimeScale)(nil),    // 175: petal.meta.AdvanceTimeScale
-	(*Hosts)(nil),               // 176: petal.meta.Hosts
-	(*BrickFailed)(nil),         // 177: petal.meta.BrickFailed
-	(*BrickSpace)(nil),          // 178: petal.meta.BrickSpace
-	(*Note)(nil),                // 179: petal.meta.Note
-	(*CreateDisk)(nil),          // 180: petal.meta.CreateDisk
-	(*StepCopy)(nil),            // 181: petal.meta.StepCopy
-	(*AdvanceConversion)(nil),   // 182: petal.meta.AdvanceConversion
-	(*CopyVerified)(nil),        // 183: petal.meta.CopyVerified
-	(*ReleaseHold)(nil),         // 184: petal.meta.ReleaseHold
-	(*Cut)(nil),                 // 185: petal.meta.Cut
-	(*CutDisk)(nil),             // 186: petal.meta.CutDisk
-	(*GMapVersions)(nil),        // 187: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),      // 188: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil),   // 189: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),      // 190: petal.meta.NoteReplicated
-	(*MergeEpoch)(nil),          // 191: petal.meta.MergeEpoch
-	(*DeleteSnapshot)(nil),      // 192: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),          // 193: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),          // 194: petal.meta.DeleteDisk
-	(*Trash)(nil),               // 195: petal.meta.Trash
-	(*TrashEntry)(nil),          // 196: petal.meta.TrashEntry
-	(*SetTrash)(nil),            // 197: petal.meta.SetTrash
-	(*ShortenTrash)(nil),        // 198: petal.meta.ShortenTrash
-	(*RestoreTrash)(nil),        // 199: petal.meta.RestoreTrash
-	(*EmptyTrash)(nil),          // 200: petal.meta.EmptyTrash
-	(*FamilyFreed)(nil),         // 201: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),        // 202: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),        // 203: petal.meta.DeleteTarget
-	(*MapLun)(nil),              // 204: petal.meta.MapLun
-	(*UnmapLun)(nil),            // 205: petal.meta.UnmapLun
-	(*SetAcl)(nil),              // 206: petal.meta.SetAcl
-	(*SetChap)(nil),             // 207: petal.meta.SetChap
-	(*SwapReservation)(nil),     // 208: petal.meta.SwapReservation
-	(*Message)(nil),             // 209: petal.meta.Message
-	(*Forgot)(nil),              // 210: petal.meta.Forgot
-	(*Renew)(nil),               // 211: petal.meta.Renew
-	(*Observed)(nil),            // 212: petal.meta.Observed
-	(*Finding)(nil),             // 213: petal.meta.Finding
-	(*Grant)(nil),               // 214: petal.meta.Grant
-	(*Propose)(nil),             // 215: petal.meta.Propose
-	(*Refused)(nil),             // 216: petal.meta.Refused
-	(*Piece)(nil),               // 217: petal.meta.Piece
-	(*PieceAck)(nil),            // 218: petal.meta.PieceAck
-	(*Complaint)(nil),           // 219: petal.meta.Complaint
-	(*Release)(nil),             // 220: petal.meta.Release
-	(*Death)(nil),               // 221: petal.meta.Death
-	(*ChangeHost_Gift)(nil),     // 222: petal.meta.ChangeHost.Gift
-	(*LimitTarget_Texts)(nil),   // 223: petal.meta.LimitTarget.Texts
-	(*LimitTarget_Numbers)(nil), // 224: petal.meta.LimitTarget.Numbers
+	(TrashRule)(0),              // 7: petal.meta.TrashRule
+	(EmptyTrash_Reason)(0),      // 8: petal.meta.EmptyTrash.Reason
+	(*Record)(nil),              // 9: petal.meta.Record
+	(*Hard)(nil),                // 10: petal.meta.Hard
+	(*LogEntry)(nil),            // 11: petal.meta.LogEntry
+	(*Mark)(nil),                // 12: petal.meta.Mark
+	(*Proposal)(nil),            // 13: petal.meta.Proposal
+	(*Snapshot)(nil),            // 14: petal.meta.Snapshot
+	(*State)(nil),               // 15: petal.meta.State
+	(*Delivery)(nil),            // 16: petal.meta.Delivery
+	(*Destination)(nil),         // 17: petal.meta.Destination
+	(*SetDestination)(nil),      // 18: petal.meta.SetDestination
+	(*DropDestination)(nil),     // 19: petal.meta.DropDestination
+	(*People)(nil),              // 20: petal.meta.People
+	(*User)(nil),                // 21: petal.meta.User
+	(*LoginLink)(nil),           // 22: petal.meta.LoginLink
+	(*OpenID)(nil),              // 23: petal.meta.OpenID
+	(*AddUser)(nil),             // 24: petal.meta.AddUser
+	(*ChangeUser)(nil),          // 25: petal.meta.ChangeUser
+	(*RemoveUser)(nil),          // 26: petal.meta.RemoveUser
+	(*CreateLoginLink)(nil),     // 27: petal.meta.CreateLoginLink
+	(*UseLoginLink)(nil),        // 28: petal.meta.UseLoginLink
+	(*SetOpenID)(nil),           // 29: petal.meta.SetOpenID
+	(*Trouble)(nil),             // 30: petal.meta.Trouble
+	(*Guard)(nil),               // 31: petal.meta.Guard
+	(*RecreateRules)(nil),       // 32: petal.meta.RecreateRules
+	(*RenameSnapshot)(nil),      // 33: petal.meta.RenameSnapshot
+	(*Recovered)(nil),           // 34: petal.meta.Recovered
+	(*Former)(nil),              // 35: petal.meta.Former
+	(*Trust)(nil),               // 36: petal.meta.Trust
+	(*NodeKey)(nil),             // 37: petal.meta.NodeKey
+	(*Conf)(nil),                // 38: petal.meta.Conf
+	(*Session)(nil),             // 39: petal.meta.Session
+	(*Node)(nil),                // 40: petal.meta.Node
+	(*Brick)(nil),               // 41: petal.meta.Brick
+	(*Link)(nil),                // 42: petal.meta.Link
+	(*LinkMember)(nil),          // 43: petal.meta.LinkMember
+	(*Shards)(nil),              // 44: petal.meta.Shards
+	(*ShardPlace)(nil),          // 45: petal.meta.ShardPlace
+	(*Scrub)(nil),               // 46: petal.meta.Scrub
+	(*ScrubWindow)(nil),         // 47: petal.meta.ScrubWindow
+	(*Token)(nil),               // 48: petal.meta.Token
+	(*Access)(nil),              // 49: petal.meta.Access
+	(*Event)(nil),               // 50: petal.meta.Event
+	(*About)(nil),               // 51: petal.meta.About
+	(*GMap)(nil),                // 52: petal.meta.GMap
+	(*Family)(nil),              // 53: petal.meta.Family
+	(*Epoch)(nil),               // 54: petal.meta.Epoch
+	(*Reference)(nil),           // 55: petal.meta.Reference
+	(*AddReference)(nil),        // 56: petal.meta.AddReference
+	(*DiskSnapshot)(nil),        // 57: petal.meta.DiskSnapshot
+	(*Schedule)(nil),            // 58: petal.meta.Schedule
+	(*Clock)(nil),               // 59: petal.meta.Clock
+	(*Deadline)(nil),            // 60: petal.meta.Deadline
+	(*AdvanceClock)(nil),        // 61: petal.meta.AdvanceClock
+	(*LockSnapshot)(nil),        // 62: petal.meta.LockSnapshot
+	(*SetLockLimit)(nil),        // 63: petal.meta.SetLockLimit
+	(*PendingSchedule)(nil),     // 64: petal.meta.PendingSchedule
+	(*AutoLock)(nil),            // 65: petal.meta.AutoLock
+	(*SetAutoLock)(nil),         // 66: petal.meta.SetAutoLock
+	(*RecordRewrites)(nil),      // 67: petal.meta.RecordRewrites
+	(*Replication)(nil),         // 68: petal.meta.Replication
+	(*FormerPlan)(nil),          // 69: petal.meta.FormerPlan
+	(*Replicated)(nil),          // 70: petal.meta.Replicated
+	(*BackupStore)(nil),         // 71: petal.meta.BackupStore
+	(*SetBackupStore)(nil),      // 72: petal.meta.SetBackupStore
+	(*BackupProof)(nil),         // 73: petal.meta.BackupProof
+	(*BackupDamage)(nil),        // 74: petal.meta.BackupDamage
+	(*NoteProof)(nil),           // 75: petal.meta.NoteProof
+	(*RemoveBackupStore)(nil),   // 76: petal.meta.RemoveBackupStore
+	(*BackupPlan)(nil),          // 77: petal.meta.BackupPlan
+	(*BackupResult)(nil),        // 78: petal.meta.BackupResult
+	(*RemoveBackupPlan)(nil),    // 79: petal.meta.RemoveBackupPlan
+	(*NoteBackup)(nil),          // 80: petal.meta.NoteBackup
+	(*Policy)(nil),              // 81: petal.meta.Policy
+	(*SetPolicy)(nil),           // 82: petal.meta.SetPolicy
+	(*RemovePolicy)(nil),        // 83: petal.meta.RemovePolicy
+	(*ReleaseDisks)(nil),        // 84: petal.meta.ReleaseDisks
+	(*BackupsDeleted)(nil),      // 85: petal.meta.BackupsDeleted
+	(*PendingPolicy)(nil),       // 86: petal.meta.PendingPolicy
+	(*PolicyMember)(nil),        // 87: petal.meta.PolicyMember
+	(*ExpiringBackups)(nil),     // 88: petal.meta.ExpiringBackups
+	(*Hold)(nil),                // 89: petal.meta.Hold
+	(*Disk)(nil),                // 90: petal.meta.Disk
+	(*Limits)(nil),              // 91: petal.meta.Limits
+	(*Restore)(nil),             // 92: petal.meta.Restore
+	(*RestoreStatus)(nil),       // 93: petal.meta.RestoreStatus
+	(*NoteRestore)(nil),         // 94: petal.meta.NoteRestore
+	(*CancelRestore)(nil),       // 95: petal.meta.CancelRestore
+	(*DiskCopy)(nil),            // 96: petal.meta.DiskCopy
+	(*Conversion)(nil),          // 97: petal.meta.Conversion
+	(*Lun)(nil),                 // 98: petal.meta.Lun
+	(*Chap)(nil),                // 99: petal.meta.Chap
+	(*Target)(nil),              // 100: petal.meta.Target
+	(*InitiatorGroup)(nil),      // 101: petal.meta.InitiatorGroup
+	(*HostSecret)(nil),          // 102: petal.meta.HostSecret
+	(*ChangeHost)(nil),          // 103: petal.meta.ChangeHost
+	(*ChapUser)(nil),            // 104: petal.meta.ChapUser
+	(*ChangeGroup)(nil),         // 105: petal.meta.ChangeGroup
+	(*LimitTarget)(nil),         // 106: petal.meta.LimitTarget
+	(*MaskLun)(nil),             // 107: petal.meta.MaskLun
+	(*SetChapUser)(nil),         // 108: petal.meta.SetChapUser
+	(*RenameTarget)(nil),        // 109: petal.meta.RenameTarget
+	(*Reencrypt)(nil),           // 110: petal.meta.Reencrypt
+	(*Reencrypted)(nil),         // 111: petal.meta.Reencrypted
+	(*Reservation)(nil),         // 112: petal.meta.Reservation
+	(*Retired)(nil),             // 113: petal.meta.Retired
+	(*Command)(nil),             // 114: petal.meta.Command
+	(*BoundName)(nil),           // 115: petal.meta.BoundName
+	(*Init)(nil),                // 116: petal.meta.Init
+	(*Start)(nil),               // 117: petal.meta.Start
+	(*SeenLink)(nil),            // 118: petal.meta.SeenLink
+	(*Join)(nil),                // 119: petal.meta.Join
+	(*ReplaceNode)(nil),         // 120: petal.meta.ReplaceNode
+	(*FoundBrick)(nil),          // 121: petal.meta.FoundBrick
+	(*Leave)(nil),               // 122: petal.meta.Leave
+	(*Confirm)(nil),             // 123: petal.meta.Confirm
+	(*OpenBrick)(nil),           // 124: petal.meta.OpenBrick
+	(*BrickSequences)(nil),      // 125: petal.meta.BrickSequences
+	(*BrickSequence)(nil),       // 126: petal.meta.BrickSequence
+	(*DrainBrick)(nil),          // 127: petal.meta.DrainBrick
+	(*RemoveBrick)(nil),         // 128: petal.meta.RemoveBrick
+	(*ReplaceBrick)(nil),        // 129: petal.meta.ReplaceBrick
+	(*BrickResponds)(nil),       // 130: petal.meta.BrickResponds
+	(*Gap)(nil),                 // 131: petal.meta.Gap
+	(*AcceptLoss)(nil),          // 132: petal.meta.AcceptLoss
+	(*SealsRestored)(nil),       // 133: petal.meta.SealsRestored
+	(*KeptCopies)(nil),          // 134: petal.meta.KeptCopies
+	(*KeptCopy)(nil),            // 135: petal.meta.KeptCopy
+	(*Salvage)(nil),             // 136: petal.meta.Salvage
+	(*UpdateKept)(nil),          // 137: petal.meta.UpdateKept
+	(*LostBlocks)(nil),          // 138: petal.meta.LostBlocks
+	(*LostPart)(nil),            // 139: petal.meta.LostPart
+	(*OverwrittenGap)(nil),      // 140: petal.meta.OverwrittenGap
+	(*Reopen)(nil),              // 141: petal.meta.Reopen
+	(*Reconfigure)(nil),         // 142: petal.meta.Reconfigure
+	(*LinkChange)(nil),          // 143: petal.meta.LinkChange
+	(*Fence)(nil),               // 144: petal.meta.Fence
+	(*FenceConfirm)(nil),        // 145: petal.meta.FenceConfirm
+	(*Rejoined)(nil),            // 146: petal.meta.Rejoined
+	(*Diverged)(nil),            // 147: petal.meta.Diverged
+	(*Filled)(nil),              // 148: petal.meta.Filled
+	(*AddMember)(nil),           // 149: petal.meta.AddMember
+	(*DropMember)(nil),          // 150: petal.meta.DropMember
+	(*MoveShards)(nil),          // 151: petal.meta.MoveShards
+	(*ShardsChecked)(nil),       // 152: petal.meta.ShardsChecked
+	(*Freeze)(nil),              // 153: petal.meta.Freeze
+	(*SetScrub)(nil),            // 154: petal.meta.SetScrub
+	(*Scrubbed)(nil),            // 155: petal.meta.Scrubbed
+	(*ScrubFinding)(nil),        // 156: petal.meta.ScrubFinding
+	(*Drain)(nil),               // 157: petal.meta.Drain
+	(*Maintain)(nil),            // 158: petal.meta.Maintain
+	(*Rebalance)(nil),           // 159: petal.meta.Rebalance
+	(*ForceLink)(nil),           // 160: petal.meta.ForceLink
+	(*BumpVVer)(nil),            // 161: petal.meta.BumpVVer
+	(*CompleteBarrier)(nil),     // 162: petal.meta.CompleteBarrier
+	(*BarrierAnswer)(nil),       // 163: petal.meta.BarrierAnswer
+	(*CreateToken)(nil),         // 164: petal.meta.CreateToken
+	(*DeleteToken)(nil),         // 165: petal.meta.DeleteToken
+	(*RemoveAccess)(nil),        // 166: petal.meta.RemoveAccess
+	(*ChangeAccess)(nil),        // 167: petal.meta.ChangeAccess
+	(*NoteArrival)(nil),         // 168: petal.meta.NoteArrival
+	(*SetCA)(nil),               // 169: petal.meta.SetCA
+	(*UpdateNode)(nil),          // 170: petal.meta.UpdateNode
+	(*SetTimeScale)(nil),        // 171: petal.meta.SetTimeScale
+	(*Classes)(nil),             // 172: petal.meta.Classes
+	(*SetBrickClass)(nil),       // 173: petal.meta.SetBrickClass
+	(*RenameClass)(nil),         // 174: petal.meta.RenameClass
+	(*SetDefaultClass)(nil),     // 175: petal.meta.SetDefaultClass
+	(*RequireEncryption)(nil),   // 176: petal.meta.RequireEncryption
+	(*AdvanceTimeScale)(nil),    // 177: petal.meta.AdvanceTimeScale
+	(*Hosts)(nil),               // 178: petal.meta.Hosts
+	(*BrickFailed)(nil),         // 179: petal.meta.BrickFailed
+	(*BrickSpace)(nil),          // 180: petal.meta.BrickSpace
+	(*Note)(nil),                // 181: petal.meta.Note
+	(*CreateDisk)(nil),          // 182: petal.meta.CreateDisk
+	(*StepCopy)(nil),            // 183: petal.meta.StepCopy
+	(*AdvanceConversion)(nil),   // 184: petal.meta.AdvanceConversion
+	(*CopyVerified)(nil),        // 185: petal.meta.CopyVerified
+	(*ReleaseHold)(nil),         // 186: petal.meta.ReleaseHold
+	(*Cut)(nil),                 // 187: petal.meta.Cut
+	(*CutDisk)(nil),             // 188: petal.meta.CutDisk
+	(*GMapVersions)(nil),        // 189: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),      // 190: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil),   // 191: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),      // 192: petal.meta.NoteReplicated
+	(*MergeEpoch)(nil),          // 193: petal.meta.MergeEpoch
+	(*DeleteSnapshot)(nil),      // 194: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),          // 195: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),          // 196: petal.meta.DeleteDisk
+	(*Trash)(nil),               // 197: petal.meta.Trash
+	(*TrashEntry)(nil),          // 198: petal.meta.TrashEntry
+	(*SetTrash)(nil),            // 199: petal.meta.SetTrash
+	(*ShortenTrash)(nil),        // 200: petal.meta.ShortenTrash
+	(*RestoreTrash)(nil),        // 201: petal.meta.RestoreTrash
+	(*EmptyTrash)(nil),          // 202: petal.meta.EmptyTrash
+	(*FamilyFreed)(nil),         // 203: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),        // 204: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),        // 205: petal.meta.DeleteTarget
+	(*MapLun)(nil),              // 206: petal.meta.MapLun
+	(*UnmapLun)(nil),            // 207: petal.meta.UnmapLun
+	(*SetAcl)(nil),              // 208: petal.meta.SetAcl
+	(*SetChap)(nil),             // 209: petal.meta.SetChap
+	(*SwapReservation)(nil),     // 210: petal.meta.SwapReservation
+	(*Message)(nil),             // 211: petal.meta.Message
+	(*Forgot)(nil),              // 212: petal.meta.Forgot
+	(*Renew)(nil),               // 213: petal.meta.Renew
+	(*Observed)(nil),            // 214: petal.meta.Observed
+	(*Finding)(nil),             // 215: petal.meta.Finding
+	(*Grant)(nil),               // 216: petal.meta.Grant
+	(*Propose)(nil),             // 217: petal.meta.Propose
+	(*Refused)(nil),             // 218: petal.meta.Refused
+	(*Piece)(nil),               // 219: petal.meta.Piece
+	(*PieceAck)(nil),            // 220: petal.meta.PieceAck
+	(*Complaint)(nil),           // 221: petal.meta.Complaint
+	(*Release)(nil),             // 222: petal.meta.Release
+	(*Death)(nil),               // 223: petal.meta.Death
+	(*ChangeHost_Gift)(nil),     // 224: petal.meta.ChangeHost.Gift
+	(*LimitTarget_Texts)(nil),   // 225: petal.meta.LimitTarget.Texts
+	(*LimitTarget_Numbers)(nil), // 226: petal.meta.LimitTarget.Numbers
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
-	9,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
-	10,  // 1: petal.meta.Record.entries:type_name -> petal.meta.LogEntry
-	11,  // 2: petal.meta.Record.snapshot:type_name -> petal.meta.Mark
-	112, // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
-	14,  // 4: petal.meta.Snapshot.state:type_name -> petal.meta.State
-	39,  // 5: petal.meta.State.nodes:type_name -> petal.meta.Node
-	51,  // 6: petal.meta.State.gmaps:type_name -> petal.meta.GMap
-	52,  // 7: petal.meta.State.families:type_name -> petal.meta.Family
-	88,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
-	98,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
-	97,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
-	110, // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
-	111, // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
-	41,  // 13: petal.meta.State.links:type_name -> petal.meta.Link
-	37,  // 14: petal.meta.State.conf:type_name -> petal.meta.Conf
-	38,  // 15: petal.meta.State.sessions:type_name -> petal.meta.Session
-	47,  // 16: petal.meta.State.tokens:type_name -> petal.meta.Token
-	49,  // 17: petal.meta.State.events:type_name -> petal.meta.Event
-	35,  // 18: petal.meta.State.trust:type_name -> petal.meta.Trust
-	33,  // 19: petal.meta.State.recovered:type_name -> petal.meta.Recovered
-	34,  // 20: petal.meta.State.former:type_name -> petal.meta.Former
-	111, // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
-	48,  // 22: petal.meta.State.access:type_name -> petal.meta.Access
-	99,  // 23: petal.meta.State.initiator_groups:type_name -> petal.meta.InitiatorGroup
-	56,  // 24: petal.meta.State.snapshots:type_name -> petal.meta.DiskSnapshot
-	87,  // 25: petal.meta.State.holds:type_name -> petal.meta.Hold
-	57,  // 26: petal.meta.State.schedules:type_name -> petal.meta.Schedule
-	58,  // 27: petal.meta.State.clock:type_name -> petal.meta.Clock
-	63,  // 28: petal.meta.State.pending_schedules:type_name -> petal.meta.PendingSchedule
-	64,  // 29: petal.meta.State.auto_locks:type_name -> petal.meta.AutoLock
-	67,  // 30: petal.meta.State.replications:type_name -> petal.meta.Replication
-	69,  // 31: petal.meta.State.backup_stores:type_name -> petal.meta.BackupStore
-	75,  // 32: petal.meta.State.backup_plans:type_name -> petal.meta.BackupPlan
-	71,  // 33: petal.meta.State.backup_proofs:type_name -> petal.meta.BackupProof
-	79,  // 34: petal.meta.State.policies:type_name -> petal.meta.Policy
-	84,  // 35: petal.meta.State.pending_policies:type_name -> petal.meta.PendingPolicy
-	85,  // 36: petal.meta.State.policy_members:type_name -> petal.meta.PolicyMember
-	86,  // 37: petal.meta.State.expiring_backups:type_name -> petal.meta.ExpiringBackups
-	90,  // 38: petal.meta.State.restores:type_name -> petal.meta.Restore
-	43,  // 39: petal.meta.State.shards:type_name -> petal.meta.Shards
-	45,  // 40: petal.meta.State.scrub:type_name -> petal.meta.Scrub
-	153, // 41: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
-	15,  // 42: petal.meta.State.deliveries:type_name -> petal.meta.Delivery
-	19,  // 43: petal.meta.State.people:type_name -> petal.meta.People
-	16,  // 44: petal.meta.State.destinations:type_name -> petal.meta.Destination
-	29,  // 45: petal.meta.State.troubles:type_name -> petal.meta.Trouble
-	195, // 46: petal.meta.State.trash:type_name -> petal.meta.Trash
-	30,  // 47: petal.meta.State.guards:type_name -> petal.meta.Guard
-	30,  // 48: petal.meta.State.former_exports:type_name -> petal.meta.Guard
-	136, // 49: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
-	132, // 50: petal.meta.State.kept:type_name -> petal.meta.KeptCopies
-	20,  // 51: petal.meta.People.users:type_name -> petal.meta.User
-	21,  // 52: petal.meta.People.links:type_name -> petal.meta.LoginLink
-	22,  // 53: petal.meta.People.provider:type_name -> petal.meta.OpenID
-	1,   // 54: petal.meta.RemoveUser.made_tokens:type_name -> petal.meta.MadeTokens
-	22,  // 55: petal.meta.SetOpenID.provider:type_name -> petal.meta.OpenID
-	1,   // 56: petal.meta.SetOpenID.made_tokens:type_name -> petal.meta.MadeTokens
-	50,  // 57: petal.meta.Trouble.about:type_name -> petal.meta.About
-	98,  // 58: petal.meta.Guard.target:type_name -> petal.meta.Target
-	99,  // 59: petal.meta.RecreateRules.group:type_name -> petal.meta.InitiatorGroup
-	30,  // 60: petal.meta.RecreateRules.target:type_name -> petal.meta.Guard
-	36,  // 61: petal.meta.Trust.keys:type_name -> petal.meta.NodeKey
-	0,   // 62: petal.meta.Node.kind:type_name -> petal.meta.NodeKind
-	40,  // 63: petal.meta.Node.further:type_name -> petal.meta.Brick
-	42,  // 64: petal.meta.Link.members:type_name -> petal.meta.LinkMember
-	44,  // 65: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
-	42,  // 66: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
-	42,  // 67: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
-	46,  // 68: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
-	50,  // 69: petal.meta.Event.about:type_name -> petal.meta.About
-	170, // 70: petal.meta.GMap.classes:type_name -> petal.meta.Classes
-	53,  // 71: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
-	54,  // 72: petal.meta.Epoch.references:type_name -> petal.meta.Reference
-	54,  // 73: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
-	59,  // 74: petal.meta.DiskSnapshot.lock:type_name -> petal.meta.Deadline
-	129, // 75: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
-	59,  // 76: petal.meta.DiskSnapshot.expires:type_name -> petal.meta.Deadline
-	57,  // 77: petal.meta.PendingSchedule.to:type_name -> petal.meta.Schedule
-	59,  // 78: petal.meta.PendingSchedule.due:type_name -> petal.meta.Deadline
-	59,  // 79: petal.meta.AutoLock.due:type_name -> petal.meta.Deadline
-	59,  // 80: petal.meta.AutoLock.alarm_until:type_name -> petal.meta.Deadline
-	68,  // 81: petal.meta.Replication.now:type_name -> petal.meta.Replicated
-	59,  // 82: petal.meta.Replication.next_from:type_name -> petal.meta.Deadline
-	69,  // 83: petal.meta.SetBackupStore.store:type_name -> petal.meta.BackupStore
-	72,  // 84: petal.meta.BackupProof.damage:type_name -> petal.meta.BackupDamage
-	71,  // 85: petal.meta.NoteProof.proof:type_name -> petal.meta.BackupProof
-	2,   // 86: petal.meta.BackupPlan.expiry:type_name -> petal.meta.ExpiryRule
-	68,  // 87: petal.meta.BackupPlan.now:type_name -> petal.meta.Replicated
-	76,  // 88: petal.meta.BackupPlan.last:type_name -> petal.meta.BackupResult
-	59,  // 89: petal.meta.BackupPlan.expiry_paused:type_name -> petal.meta.Deadline
-	68,  // 90: petal.meta.NoteBackup.now:type_name -> petal.meta.Replicated
-	76,  // 91: petal.meta.NoteBackup.result:type_name -> petal.meta.BackupResult
-	57,  // 92: petal.meta.Policy.snapshots:type_name -> petal.meta.Schedule
-	79,  // 93: petal.meta.SetPolicy.policy:type_name -> petal.meta.Policy
-	79,  // 94: petal.meta.PendingPolicy.to:type_name -> petal.meta.Policy
-	59,  // 95: petal.meta.PendingPolicy.due:type_name -> petal.meta.Deadline
-	59,  // 96: petal.meta.PolicyMember.paused:type_name -> petal.meta.Deadline
-	59,  // 97: petal.meta.ExpiringBackups.due:type_name -> petal.meta.Deadline
-	94,  // 98: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
-	89,  // 99: petal.meta.Disk.limits:type_name -> petal.meta.Limits
-	196, // 100: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
-	129, // 101: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
-	89,  // 102: petal.meta.Restore.limits:type_name -> petal.meta.Limits
-	91,  // 103: petal.meta.Restore.status:type_name -> petal.meta.RestoreStatus
-	3,   // 104: petal.meta.RestoreStatus.phase:type_name -> petal.meta.RestorePhase
-	91,  // 105: petal.meta.NoteRestore.status:type_name -> petal.meta.RestoreStatus
-	95,  // 106: petal.meta.DiskCopy.conversion:type_name -> petal.meta.Conversion
-	96,  // 107: petal.meta.Target.luns:type_name -> petal.meta.Lun
-	97,  // 108: petal.meta.Target.chap:type_name -> petal.meta.Chap
-	102, // 109: petal.meta.Target.users:type_name -> petal.meta.ChapUser
-	100, // 110: petal.meta.InitiatorGroup.secret:type_name -> petal.meta.HostSecret
-	222, // 111: petal.meta.ChangeHost.give:type_name -> petal.meta.ChangeHost.Gift
-	100, // 112: petal.meta.ChangeHost.secret:type_name -> petal.meta.HostSecret
-	97,  // 113: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
-	223, // 114: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	224, // 115: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
-	224, // 116: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
-	102, // 117: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
-	109, // 118: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
-	109, // 119: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
-	114, // 120: petal.meta.Command.init:type_name -> petal.meta.Init
-	115, // 121: petal.meta.Command.start:type_name -> petal.meta.Start
-	180, // 122: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	193, // 123: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	194, // 124: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	201, // 125: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	202, // 126: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	203, // 127: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	204, // 128: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	205, // 129: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	206, // 130: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	207, // 131: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	208, // 132: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
-	117, // 133: petal.meta.Command.join:type_name -> petal.meta.Join
-	120, // 134: petal.meta.Command.leave:type_name -> petal.meta.Leave
-	121, // 135: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
-	139, // 136: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
-	140, // 137: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
-	142, // 138: petal.meta.Command.fence:type_name -> petal.meta.Fence
-	143, // 139: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
-	144, // 140: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
-	146, // 141: petal.meta.Command.filled:type_name -> petal.meta.Filled
-	145, // 142: petal.meta.Command.diverged:type_name -> petal.meta.Diverged
-	158, // 143: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
-	159, // 144: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
-	160, // 145: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
-	162, // 146: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
-	163, // 147: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
-	167, // 148: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
-	168, // 149: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
-	179, // 150: petal.meta.Command.note:type_name -> petal.meta.Note
-	177, // 151: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	178, // 152: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
-	147, // 153: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
-	148, // 154: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
-	155, // 155: petal.meta.Command.drain:type_name -> petal.meta.Drain
-	157, // 156: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
-	156, // 157: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
-	122, // 158: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
-	125, // 159: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
-	126, // 160: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
-	127, // 161: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
-	128, // 162: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
-	123, // 163: petal.meta.Command.brick_sequences:type_name -> petal.meta.BrickSequences
-	48,  // 164: petal.meta.Command.create_access:type_name -> petal.meta.Access
-	164, // 165: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
-	165, // 166: petal.meta.Command.change_access:type_name -> petal.meta.ChangeAccess
-	166, // 167: petal.meta.Command.note_arrival:type_name -> petal.meta.NoteArrival
-	87,  // 168: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	184, // 169: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	185, // 170: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	192, // 171: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	191, // 172: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
-	55,  // 173: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
-	57,  // 174: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	188, // 175: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
-	60,  // 176: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
-	61,  // 177: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
-	62,  // 178: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
-	65,  // 179: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
-	66,  // 180: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
-	67,  // 181: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	189, // 182: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	190, // 183: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
-	70,  // 184: petal.meta.Command.set_backup_store:type_name -> petal.meta.SetBackupStore
-	74,  // 185: petal.meta.Command.remove_backup_store:type_name -> petal.meta.RemoveBackupStore
-	75,  // 186: petal.meta.Command.set_backup_plan:type_name -> petal.meta.BackupPlan
-	77,  // 187: petal.meta.Command.remove_backup_plan:type_name -> petal.meta.RemoveBackupPlan
-	78,  // 188: petal.meta.Command.note_backup:type_name -> petal.meta.NoteBackup
-	73,  // 189: petal.meta.Command.note_proof:type_name -> petal.meta.NoteProof
-	80,  // 190: petal.meta.Command.set_policy:type_name -> petal.meta.SetPolicy
-	81,  // 191: petal.meta.Command.remove_policy:type_name -> petal.meta.RemovePolicy
-	82,  // 192: petal.meta.Command.release_disks:type_name -> petal.meta.ReleaseDisks
-	83,  // 193: petal.meta.Command.backups_deleted:type_name -> petal.meta.BackupsDeleted
-	181, // 194: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
-	149, // 195: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
-	150, // 196: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
-	151, // 197: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
-	152, // 198: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
-	153, // 199: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
-	103, // 200: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
-	104, // 201: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
-	105, // 202: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
-	106, // 203: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
-	107, // 204: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
-	108, // 205: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
-	101, // 206: petal.meta.Command.change_host:type_name -> petal.meta.ChangeHost
-	15,  // 207: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
-	130, // 208: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
-	136, // 209: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
-	131, // 210: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
-	29,  // 211: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
-	30,  // 212: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
-	174, // 213: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
-	171, // 214: petal.meta.Command.set_brick_class:type_name -> petal.meta.SetBrickClass
-	172, // 215: petal.meta.Command.rename_class:type_name -> petal.meta.RenameClass
-	173, // 216: petal.meta.Command.set_default_class:type_name -> petal.meta.SetDefaultClass
-	134, // 217: petal.meta.Command.salvage:type_name -> petal.meta.Salvage
-	135, // 218: petal.meta.Command.update_kept:type_name -> petal.meta.UpdateKept
-	169, // 219: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
-	175, // 220: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
-	23,  // 221: petal.meta.Command.add_user:type_name -> petal.meta.AddUser
-	24,  // 222: petal.meta.Command.change_user:type_name -> petal.meta.ChangeUser
-	25,  // 223: petal.meta.Command.remove_user:type_name -> petal.meta.RemoveUser
-	26,  // 224: petal.meta.Command.create_login_link:type_name -> petal.meta.CreateLoginLink
-	27,  // 225: petal.meta.Command.use_login_link:type_name -> petal.meta.UseLoginLink
-	28,  // 226: petal.meta.Command.set_open_id:type_name -> petal.meta.SetOpenID
-	17,  // 227: petal.meta.Command.set_destination:type_name -> petal.meta.SetDestination
-	18,  // 228: petal.meta.Command.drop_destination:type_name -> petal.meta.DropDestination
-	90,  // 229: petal.meta.Command.start_restore:type_name -> petal.meta.Restore
-	92,  // 230: petal.meta.Command.note_restore:type_name -> petal.meta.NoteRestore
-	93,  // 231: petal.meta.Command.cancel_restore:type_name -> petal.meta.CancelRestore
-	197, // 232: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
-	198, // 233: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
-	199, // 234: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
-	31,  // 235: petal.meta.Command.recreate_rules:type_name -> petal.meta.RecreateRules
-	200, // 236: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
-	32,  // 237: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
-	118, // 238: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
-	182, // 239: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
-	183, // 240: petal.meta.Command.copy_verified:type_name -> petal.meta.CopyVerified
-	113, // 241: petal.meta.Command.names:type_name -> petal.meta.BoundName
-	0,   // 242: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
-	116, // 243: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 244: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
-	117, // 245: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
-	119, // 246: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
-	116, // 247: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	124, // 248: petal.meta.BrickSequences.bricks:type_name -> petal.meta.BrickSequence
-	42,  // 249: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
-	133, // 250: petal.meta.KeptCopies.copies:type_name -> petal.meta.KeptCopy
-	134, // 251: petal.meta.KeptCopy.salvages:type_name -> petal.meta.Salvage
-	135, // 252: petal.meta.UpdateKept.more:type_name -> petal.meta.UpdateKept
-	137, // 253: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
-	138, // 254: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
-	139, // 255: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	141, // 256: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	142, // 257: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	143, // 258: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	144, // 259: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	145, // 260: petal.meta.Diverged.more:type_name -> petal.meta.Diverged
-	146, // 261: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	147, // 262: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	148, // 263: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	42,  // 264: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	149, // 265: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	46,  // 266: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	154, // 267: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
-	4,   // 268: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	161, // 269: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	1,   // 270: petal.meta.RemoveAccess.made_tokens:type_name -> petal.meta.MadeTokens
-	36,  // 271: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
-	176, // 272: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
-	116, // 273: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	50,  // 274: petal.meta.Note.about:type_name -> petal.meta.About
-	6,   // 275: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	30,  // 276: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
-	170, // 277: petal.meta.CreateDisk.classes:type_name -> petal.meta.Classes
-	186, // 278: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	187, // 279: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	5,   // 280: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	68,  // 281: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	89,  // 282: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	59,  // 283: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
-	59,  // 284: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
-	7,   // 285: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
-	6,   // 286: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	30,  // 287: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
-	97,  // 288: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	211, // 289: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	214, // 290: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	215, // 291: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	216, // 292: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	217, // 293: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	218, // 294: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	219, // 295: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	220, // 296: petal.meta.Message.release:type_name -> petal.meta.Release
-	221, // 297: petal.meta.Message.death:type_name -> petal.meta.Death
-	210, // 298: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	212, // 299: petal.meta.Renew.observed:type_name -> petal.meta.Observed
-	213, // 300: petal.meta.Observed.findings:type_name -> petal.meta.Finding
-	97,  // 301: petal.meta.ChangeHost.Gift.chap:type_name -> petal.meta.Chap
-	6,   // 302: petal.meta.ChangeHost.Gift.lun_rule:type_name -> petal.meta.LunRule
-	303, // [303:303] is the sub-list for method output_type
-	303, // [303:303] is the sub-list for method input_type
-	303, // [303:303] is the sub-list for extension type_name
-	303, // [303:303] is the sub-list for extension extendee
-	0,   // [0:303] is the sub-list for field type_name
+	10,  // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
+	11,  // 1: petal.meta.Record.entries:type_name -> petal.meta.LogEntry
+	12,  // 2: petal.meta.Record.snapshot:type_name -> petal.meta.Mark
+	114, // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
+	15,  // 4: petal.meta.Snapshot.state:type_name -> petal.meta.State
+	40,  // 5: petal.meta.State.nodes:type_name -> petal.meta.Node
+	52,  // 6: petal.meta.State.gmaps:type_name -> petal.meta.GMap
+	53,  // 7: petal.meta.State.families:type_name -> petal.meta.Family
+	90,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
+	100, // 9: petal.meta.State.targets:type_name -> petal.meta.Target
+	99,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
+	112, // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
+	113, // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
+	42,  // 13: petal.meta.State.links:type_name -> petal.meta.Link
+	38,  // 14: petal.meta.State.conf:type_name -> petal.meta.Conf
+	39,  // 15: petal.meta.State.sessions:type_name -> petal.meta.Session
+	48,  // 16: petal.meta.State.tokens:type_name -> petal.meta.Token
+	50,  // 17: petal.meta.State.events:type_name -> petal.meta.Event
+	36,  // 18: petal.meta.State.trust:type_name -> petal.meta.Trust
+	34,  // 19: petal.meta.State.recovered:type_name -> petal.meta.Recovered
+	35,  // 20: petal.meta.State.former:type_name -> petal.meta.Former
+	113, // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
+	49,  // 22: petal.meta.State.access:type_name -> petal.meta.Access
+	101, // 23: petal.meta.State.initiator_groups:type_name -> petal.meta.InitiatorGroup
+	57,  // 24: petal.meta.State.snapshots:type_name -> petal.meta.DiskSnapshot
+	89,  // 25: petal.meta.State.holds:type_name -> petal.meta.Hold
+	69,  // 26: petal.meta.State.former_plans:type_name -> petal.meta.FormerPlan
+	58,  // 27: petal.meta.State.schedules:type_name -> petal.meta.Schedule
+	59,  // 28: petal.meta.State.clock:type_name -> petal.meta.Clock
+	64,  // 29: petal.meta.State.pending_schedules:type_name -> petal.meta.PendingSchedule
+	65,  // 30: petal.meta.State.auto_locks:type_name -> petal.meta.AutoLock
+	68,  // 31: petal.meta.State.replications:type_name -> petal.meta.Replication
+	71,  // 32: petal.meta.State.backup_stores:type_name -> petal.meta.BackupStore
+	77,  // 33: petal.meta.State.backup_plans:type_name -> petal.meta.BackupPlan
+	73,  // 34: petal.meta.State.backup_proofs:type_name -> petal.meta.BackupProof
+	81,  // 35: petal.meta.State.policies:type_name -> petal.meta.Policy
+	86,  // 36: petal.meta.State.pending_policies:type_name -> petal.meta.PendingPolicy
+	87,  // 37: petal.meta.State.policy_members:type_name -> petal.meta.PolicyMember
+	88,  // 38: petal.meta.State.expiring_backups:type_name -> petal.meta.ExpiringBackups
+	92,  // 39: petal.meta.State.restores:type_name -> petal.meta.Restore
+	44,  // 40: petal.meta.State.shards:type_name -> petal.meta.Shards
+	46,  // 41: petal.meta.State.scrub:type_name -> petal.meta.Scrub
+	155, // 42: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
+	16,  // 43: petal.meta.State.deliveries:type_name -> petal.meta.Delivery
+	20,  // 44: petal.meta.State.people:type_name -> petal.meta.People
+	17,  // 45: petal.meta.State.destinations:type_name -> petal.meta.Destination
+	30,  // 46: petal.meta.State.troubles:type_name -> petal.meta.Trouble
+	197, // 47: petal.meta.State.trash:type_name -> petal.meta.Trash
+	31,  // 48: petal.meta.State.guards:type_name -> petal.meta.Guard
+	31,  // 49: petal.meta.State.former_exports:type_name -> petal.meta.Guard
+	138, // 50: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
+	134, // 51: petal.meta.State.kept:type_name -> petal.meta.KeptCopies
+	21,  // 52: petal.meta.People.users:type_name -> petal.meta.User
+	22,  // 53: petal.meta.People.links:type_name -> petal.meta.LoginLink
+	23,  // 54: petal.meta.People.provider:type_name -> petal.meta.OpenID
+	1,   // 55: petal.meta.RemoveUser.made_tokens:type_name -> petal.meta.MadeTokens
+	23,  // 56: petal.meta.SetOpenID.provider:type_name -> petal.meta.OpenID
+	1,   // 57: petal.meta.SetOpenID.made_tokens:type_name -> petal.meta.MadeTokens
+	51,  // 58: petal.meta.Trouble.about:type_name -> petal.meta.About
+	100, // 59: petal.meta.Guard.target:type_name -> petal.meta.Target
+	101, // 60: petal.meta.RecreateRules.group:type_name -> petal.meta.InitiatorGroup
+	31,  // 61: petal.meta.RecreateRules.target:type_name -> petal.meta.Guard
+	37,  // 62: petal.meta.Trust.keys:type_name -> petal.meta.NodeKey
+	0,   // 63: petal.meta.Node.kind:type_name -> petal.meta.NodeKind
+	41,  // 64: petal.meta.Node.further:type_name -> petal.meta.Brick
+	43,  // 65: petal.meta.Link.members:type_name -> petal.meta.LinkMember
+	45,  // 66: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
+	43,  // 67: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
+	43,  // 68: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
+	47,  // 69: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
+	51,  // 70: petal.meta.Event.about:type_name -> petal.meta.About
+	172, // 71: petal.meta.GMap.classes:type_name -> petal.meta.Classes
+	54,  // 72: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
+	55,  // 73: petal.meta.Epoch.references:type_name -> petal.meta.Reference
+	55,  // 74: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
+	60,  // 75: petal.meta.DiskSnapshot.lock:type_name -> petal.meta.Deadline
+	131, // 76: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
+	60,  // 77: petal.meta.DiskSnapshot.expires:type_name -> petal.meta.Deadline
+	58,  // 78: petal.meta.PendingSchedule.to:type_name -> petal.meta.Schedule
+	60,  // 79: petal.meta.PendingSchedule.due:type_name -> petal.meta.Deadline
+	60,  // 80: petal.meta.AutoLock.due:type_name -> petal.meta.Deadline
+	60,  // 81: petal.meta.AutoLock.alarm_until:type_name -> petal.meta.Deadline
+	70,  // 82: petal.meta.Replication.now:type_name -> petal.meta.Replicated
+	60,  // 83: petal.meta.Replication.next_from:type_name -> petal.meta.Deadline
+	58,  // 84: petal.meta.FormerPlan.schedule:type_name -> petal.meta.Schedule
+	77,  // 85: petal.meta.FormerPlan.backup_plan:type_name -> petal.meta.BackupPlan
+	68,  // 86: petal.meta.FormerPlan.replication:type_name -> petal.meta.Replication
+	71,  // 87: petal.meta.SetBackupStore.store:type_name -> petal.meta.BackupStore
+	74,  // 88: petal.meta.BackupProof.damage:type_name -> petal.meta.BackupDamage
+	73,  // 89: petal.meta.NoteProof.proof:type_name -> petal.meta.BackupProof
+	2,   // 90: petal.meta.BackupPlan.expiry:type_name -> petal.meta.ExpiryRule
+	70,  // 91: petal.meta.BackupPlan.now:type_name -> petal.meta.Replicated
+	78,  // 92: petal.meta.BackupPlan.last:type_name -> petal.meta.BackupResult
+	60,  // 93: petal.meta.BackupPlan.expiry_paused:type_name -> petal.meta.Deadline
+	70,  // 94: petal.meta.NoteBackup.now:type_name -> petal.meta.Replicated
+	78,  // 95: petal.meta.NoteBackup.result:type_name -> petal.meta.BackupResult
+	58,  // 96: petal.meta.Policy.snapshots:type_name -> petal.meta.Schedule
+	81,  // 97: petal.meta.SetPolicy.policy:type_name -> petal.meta.Policy
+	81,  // 98: petal.meta.PendingPolicy.to:type_name -> petal.meta.Policy
+	60,  // 99: petal.meta.PendingPolicy.due:type_name -> petal.meta.Deadline
+	60,  // 100: petal.meta.PolicyMember.paused:type_name -> petal.meta.Deadline
+	60,  // 101: petal.meta.ExpiringBackups.due:type_name -> petal.meta.Deadline
+	96,  // 102: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
+	91,  // 103: petal.meta.Disk.limits:type_name -> petal.meta.Limits
+	198, // 104: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
+	131, // 105: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
+	91,  // 106: petal.meta.Restore.limits:type_name -> petal.meta.Limits
+	93,  // 107: petal.meta.Restore.status:type_name -> petal.meta.RestoreStatus
+	3,   // 108: petal.meta.RestoreStatus.phase:type_name -> petal.meta.RestorePhase
+	93,  // 109: petal.meta.NoteRestore.status:type_name -> petal.meta.RestoreStatus
+	97,  // 110: petal.meta.DiskCopy.conversion:type_name -> petal.meta.Conversion
+	98,  // 111: petal.meta.Target.luns:type_name -> petal.meta.Lun
+	99,  // 112: petal.meta.Target.chap:type_name -> petal.meta.Chap
+	104, // 113: petal.meta.Target.users:type_name -> petal.meta.ChapUser
+	102, // 114: petal.meta.InitiatorGroup.secret:type_name -> petal.meta.HostSecret
+	224, // 115: petal.meta.ChangeHost.give:type_name -> petal.meta.ChangeHost.Gift
+	102, // 116: petal.meta.ChangeHost.secret:type_name -> petal.meta.HostSecret
+	99,  // 117: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
+	225, // 118: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	226, // 119: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
+	226, // 120: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	104, // 121: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
+	111, // 122: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
+	111, // 123: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
+	116, // 124: petal.meta.Command.init:type_name -> petal.meta.Init
+	117, // 125: petal.meta.Command.start:type_name -> petal.meta.Start
+	182, // 126: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	195, // 127: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	196, // 128: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	203, // 129: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	204, // 130: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	205, // 131: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	206, // 132: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	207, // 133: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	208, // 134: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	209, // 135: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	210, // 136: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	119, // 137: petal.meta.Command.join:type_name -> petal.meta.Join
+	122, // 138: petal.meta.Command.leave:type_name -> petal.meta.Leave
+	123, // 139: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
+	141, // 140: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
+	142, // 141: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
+	144, // 142: petal.meta.Command.fence:type_name -> petal.meta.Fence
+	145, // 143: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
+	146, // 144: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
+	148, // 145: petal.meta.Command.filled:type_name -> petal.meta.Filled
+	147, // 146: petal.meta.Command.diverged:type_name -> petal.meta.Diverged
+	160, // 147: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
+	161, // 148: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
+	162, // 149: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
+	164, // 150: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
+	165, // 151: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
+	169, // 152: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
+	170, // 153: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
+	181, // 154: petal.meta.Command.note:type_name -> petal.meta.Note
+	179, // 155: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	180, // 156: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	149, // 157: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
+	150, // 158: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
+	157, // 159: petal.meta.Command.drain:type_name -> petal.meta.Drain
+	159, // 160: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
+	158, // 161: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
+	124, // 162: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
+	127, // 163: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
+	128, // 164: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
+	129, // 165: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
+	130, // 166: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
+	125, // 167: petal.meta.Command.brick_sequences:type_name -> petal.meta.BrickSequences
+	49,  // 168: petal.meta.Command.create_access:type_name -> petal.meta.Access
+	166, // 169: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
+	167, // 170: petal.meta.Command.change_access:type_name -> petal.meta.ChangeAccess
+	168, // 171: petal.meta.Command.note_arrival:type_name -> petal.meta.NoteArrival
+	89,  // 172: petal.meta.Command.hold:type_name -> petal.meta.Hold
+	186, // 173: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	187, // 174: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	194, // 175: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	193, // 176: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
+	56,  // 177: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
+	58,  // 178: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
+	190, // 179: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	61,  // 180: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
+	62,  // 181: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
+	63,  // 182: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
+	66,  // 183: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
+	67,  // 184: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
+	68,  // 185: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
+	191, // 186: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	192, // 187: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	72,  // 188: petal.meta.Command.set_backup_store:type_name -> petal.meta.SetBackupStore
+	76,  // 189: petal.meta.Command.remove_backup_store:type_name -> petal.meta.RemoveBackupStore
+	77,  // 190: petal.meta.Command.set_backup_plan:type_name -> petal.meta.BackupPlan
+	79,  // 191: petal.meta.Command.remove_backup_plan:type_name -> petal.meta.RemoveBackupPlan
+	80,  // 192: petal.meta.Command.note_backup:type_name -> petal.meta.NoteBackup
+	75,  // 193: petal.meta.Command.note_proof:type_name -> petal.meta.NoteProof
+	82,  // 194: petal.meta.Command.set_policy:type_name -> petal.meta.SetPolicy
+	83,  // 195: petal.meta.Command.remove_policy:type_name -> petal.meta.RemovePolicy
+	84,  // 196: petal.meta.Command.release_disks:type_name -> petal.meta.ReleaseDisks
+	85,  // 197: petal.meta.Command.backups_deleted:type_name -> petal.meta.BackupsDeleted
+	183, // 198: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	151, // 199: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
+	152, // 200: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
+	153, // 201: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
+	154, // 202: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
+	155, // 203: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
+	105, // 204: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
+	106, // 205: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
+	107, // 206: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
+	108, // 207: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
+	109, // 208: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
+	110, // 209: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
+	103, // 210: petal.meta.Command.change_host:type_name -> petal.meta.ChangeHost
+	16,  // 211: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
+	132, // 212: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
+	138, // 213: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
+	133, // 214: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
+	30,  // 215: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
+	31,  // 216: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
+	176, // 217: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
+	173, // 218: petal.meta.Command.set_brick_class:type_name -> petal.meta.SetBrickClass
+	174, // 219: petal.meta.Command.rename_class:type_name -> petal.meta.RenameClass
+	175, // 220: petal.meta.Command.set_default_class:type_name -> petal.meta.SetDefaultClass
+	136, // 221: petal.meta.Command.salvage:type_name -> petal.meta.Salvage
+	137, // 222: petal.meta.Command.update_kept:type_name -> petal.meta.UpdateKept
+	171, // 223: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
+	177, // 224: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
+	24,  // 225: petal.meta.Command.add_user:type_name -> petal.meta.AddUser
+	25,  // 226: petal.meta.Command.change_user:type_name -> petal.meta.ChangeUser
+	26,  // 227: petal.meta.Command.remove_user:type_name -> petal.meta.RemoveUser
+	27,  // 228: petal.meta.Command.create_login_link:type_name -> petal.meta.CreateLoginLink
+	28,  // 229: petal.meta.Command.use_login_link:type_name -> petal.meta.UseLoginLink
+	29,  // 230: petal.meta.Command.set_open_id:type_name -> petal.meta.SetOpenID
+	18,  // 231: petal.meta.Command.set_destination:type_name -> petal.meta.SetDestination
+	19,  // 232: petal.meta.Command.drop_destination:type_name -> petal.meta.DropDestination
+	92,  // 233: petal.meta.Command.start_restore:type_name -> petal.meta.Restore
+	94,  // 234: petal.meta.Command.note_restore:type_name -> petal.meta.NoteRestore
+	95,  // 235: petal.meta.Command.cancel_restore:type_name -> petal.meta.CancelRestore
+	199, // 236: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
+	200, // 237: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
+	201, // 238: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
+	32,  // 239: petal.meta.Command.recreate_rules:type_name -> petal.meta.RecreateRules
+	202, // 240: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
+	33,  // 241: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
+	120, // 242: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
+	184, // 243: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
+	185, // 244: petal.meta.Command.copy_verified:type_name -> petal.meta.CopyVerified
+	115, // 245: petal.meta.Command.names:type_name -> petal.meta.BoundName
+	0,   // 246: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
+	118, // 247: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 248: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
+	119, // 249: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
+	121, // 250: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
+	118, // 251: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	126, // 252: petal.meta.BrickSequences.bricks:type_name -> petal.meta.BrickSequence
+	43,  // 253: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
+	135, // 254: petal.meta.KeptCopies.copies:type_name -> petal.meta.KeptCopy
+	136, // 255: petal.meta.KeptCopy.salvages:type_name -> petal.meta.Salvage
+	137, // 256: petal.meta.UpdateKept.more:type_name -> petal.meta.UpdateKept
+	139, // 257: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
+	140, // 258: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
+	141, // 259: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	143, // 260: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	144, // 261: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	145, // 262: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	146, // 263: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	147, // 264: petal.meta.Diverged.more:type_name -> petal.meta.Diverged
+	148, // 265: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	149, // 266: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	150, // 267: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	43,  // 268: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	151, // 269: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	47,  // 270: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	156, // 271: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	4,   // 272: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	163, // 273: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	1,   // 274: petal.meta.RemoveAccess.made_tokens:type_name -> petal.meta.MadeTokens
+	37,  // 275: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
+	178, // 276: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
+	118, // 277: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	51,  // 278: petal.meta.Note.about:type_name -> petal.meta.About
+	6,   // 279: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	31,  // 280: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
+	172, // 281: petal.meta.CreateDisk.classes:type_name -> petal.meta.Classes
+	188, // 282: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	189, // 283: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	5,   // 284: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	7,   // 285: petal.meta.CutDisk.trash:type_name -> petal.meta.TrashRule
+	70,  // 286: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	91,  // 287: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	7,   // 288: petal.meta.DeleteDisk.trash:type_name -> petal.meta.TrashRule
+	60,  // 289: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
+	60,  // 290: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
+	8,   // 291: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
+	6,   // 292: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	31,  // 293: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
+	99,  // 294: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	213, // 295: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	216, // 296: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	217, // 297: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	218, // 298: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	219, // 299: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	220, // 300: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	221, // 301: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	222, // 302: petal.meta.Message.release:type_name -> petal.meta.Release
+	223, // 303: petal.meta.Message.death:type_name -> petal.meta.Death
+	212, // 304: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	214, // 305: petal.meta.Renew.observed:type_name -> petal.meta.Observed
+	215, // 306: petal.meta.Observed.findings:type_name -> petal.meta.Finding
+	99,  // 307: petal.meta.ChangeHost.Gift.chap:type_name -> petal.meta.Chap
+	6,   // 308: petal.meta.ChangeHost.Gift.lun_rule:type_name -> petal.meta.LunRule
+	309, // [309:309] is the sub-list for method output_type
+	309, // [309:309] is the sub-list for method input_type
+	309, // [309:309] is the sub-list for extension type_name
+	309, // [309:309] is the sub-list for extension extendee
+	0,   // [0:309] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -22527,9 +22711,9 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		return
 	}
 	file_cluster_meta_metapb_meta_proto_msgTypes[6].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[61].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[81].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[104].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[62].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[82].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[105].OneofWrappers = []any{
 		(*Command_Init)(nil),
 		(*Command_Start)(nil),
 		(*Command_CreateDisk)(nil),
@@ -22652,18 +22836,18 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_AdvanceConversion)(nil),
 		(*Command_CopyVerified)(nil),
 	}
-	file_cluster_meta_metapb_meta_proto_msgTypes[113].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[127].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[139].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[114].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[128].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[140].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[144].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[157].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[160].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[170].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[178].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[182].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[185].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[201].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[141].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[145].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[158].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[161].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[171].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[179].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[183].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[186].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[202].OneofWrappers = []any{
 		(*Message_Raft)(nil),
 		(*Message_Renew)(nil),
 		(*Message_Grant)(nil),
@@ -22681,8 +22865,8 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
-			NumEnums:      8,
-			NumMessages:   217,
+			NumEnums:      9,
+			NumMessages:   218,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -48,8 +48,6 @@ const (
 
 	// policySchedulePrefix begins the names of the policies' schedules. No other schedule can have a slash in its name.
 	policySchedulePrefix = "policy/"
-	// viewLabel marks the read-only clones through which the Proxmox plugin reads snapshots.
-	viewLabel = "pve-view"
 )
 
 var (
@@ -92,7 +90,7 @@ func hasLabel(d *disks.Disk, label string) bool {
 
 // isTemporary reports whether a disk is incomplete, or only shows a snapshot of another one.
 func isTemporary(d *disks.Disk) bool {
-	return d.Copy != nil || hasTemporaryName(d) || d.ReadOnly && hasLabel(d, viewLabel)
+	return d.Copy != nil || hasTemporaryName(d) || d.ReadOnly && hasLabel(d, disks.ViewLabel)
 }
 
 func hasTemporaryName(d *disks.Disk) bool { return disks.IsPart(d.Name) || disks.IsRestoring(d.Name) }
@@ -145,7 +143,7 @@ func (n Edit) setPolicy(c *metapb.SetPolicy) error {
 		n.resumeRetention(func(m *Member) bool { return m.Policy == p.Name })
 	}
 	if old := n.policies.Get(p.Name); old != nil && old.mustWaitFor(p, c.Now) {
-		n.postponePolicy(&PendingPolicy{Name: p.Name, To: p})
+		n.postponePolicy(p.Name, p)
 		return nil
 	}
 	n.cancelPendingPolicy(p.Name)
@@ -252,7 +250,7 @@ func (n Edit) removePolicy(c *metapb.RemovePolicy) error {
 	case p == nil:
 		return NoPolicy(c.Name)
 	case p.Locks():
-		n.postponePolicy(&PendingPolicy{Name: p.Name})
+		n.postponePolicy(p.Name, nil)
 	default:
 		n.cancelPendingPolicy(p.Name)
 		n.dropPolicy(p.Name)
@@ -301,7 +299,7 @@ func (n Edit) releaseDisks(c *metapb.ReleaseDisks) error {
 	if !p.Locks() {
 		now = append(now, members...)
 	} else if len(members) > 0 {
-		n.postponePolicy(&PendingPolicy{Name: p.Name, To: next, Release: members})
+		n.postponePolicy(p.Name, next, members...)
 	}
 	n.release(p, now)
 	return nil
