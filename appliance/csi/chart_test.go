@@ -100,3 +100,11 @@ func TestChartTimeouts(t *testing.T) {
 		}
 	}
 }
+
+func TestChartUsesCHAP(t *testing.T) {
+	for _, file := range []string{"controller.yaml", "node.yaml"} {
+		if args := containerArgs(t, file, "", nil)["driver"]; !slices.Contains(args, "--chap-file=/etc/petal-chap/secret") {
+			t.Errorf("the driver in %s has the arguments %q", file, args)
+		}
+	}
+}

@@ -24,6 +24,7 @@ type controller struct {
 	cluster  *cluster
 	prefix   string
 	topology bool
+	secret   string // Config.CHAPSecret
 }
 
 func newController(conf Config) (*controller, error) {
@@ -37,7 +38,7 @@ func newController(conf Config) (*controller, error) {
 	if _, err := c.client(conf.Nodes[0]); err != nil {
 		return nil, errors.New(explain(err))
 	}
-	return &controller{cluster: c, prefix: conf.Prefix, topology: conf.Topology}, nil
+	return &controller{cluster: c, prefix: conf.Prefix, topology: conf.Topology, secret: conf.CHAPSecret}, nil
 }
 
 func (c *controller) ControllerGetCapabilities(context.Context, *spec.ControllerGetCapabilitiesRequest) (*spec.ControllerGetCapabilitiesResponse, error) {

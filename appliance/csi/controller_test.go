@@ -29,7 +29,7 @@ func TestController(t *testing.T) {
 		prefix string
 		test   func(*testing.T, *petal, client)
 	}{
-		{"health", testHealth}, {"clones", testClonedMachines},
+		{"health", testHealth}, {"clones", testClonedMachines}, {"chap", testDefaultCHAP},
 		{"access", testAccess}, {"modes", testModes}, {"foreign", testForeign}, {"class", testClass}, {"home", testHome}, {"outlive", testOutlive},
 		{"group", testGroup}, {"changes", testChanges}, {"cut", testCutShort}, {"policy", testPolicy}, {"token", testToken}, {"dead", testDeadNode},
 	} {
@@ -102,6 +102,29 @@ func testClonedMachines(t *testing.T, p *petal, c client) {
 		c.unpublish(id, machine)
 		former = append(former, published[initiatorKey])
 	}
+	c.delete(id)
+}
+
+// testDefaultCHAP gives the driver a secret while a volume is in use without one. Its machine must be able to reconnect until it lets go.
+func testDefaultCHAP(t *testing.T, p *petal, earlier client) {
+	const secret = "secret of the chart"
+	c, use := p.serve(t, Config{Prefix: "chap", CHAPSecret: secret}), capability("raw", manyWrite)
+	id := earlier.create("v", mib, "", nil)
+	c.ok(earlier.publish(id, hostA, use))
+	c.ok(c.publish(id, hostB, use))
+	c.ok(p.login(t, id, hostA))
+	c.unpublish(id, "")
+	c.ok(c.publish(id, hostA, use))
+	if _, err := p.login(t, id, hostA); err == nil {
+		t.Error("the name of a machine is enough to log in")
+	}
+	url, err := initiator.ParseURL(p.disk(t, id).URLs[0])
+	check(t, err)
+	account := accountOf(nil, secret)
+	s, err := initiator.Dial(t.Context(), url, initiator.Options{Name: hostA, User: account.User, Secret: account.Secret})
+	check(t, err)
+	s.Close()
+	c.unpublish(id, hostA)
 	c.delete(id)
 }
 

@@ -33,6 +33,9 @@ type Config struct {
 	Version string
 	Log     *slog.Logger
 
+	// CHAPSecret protects the volumes whose storage class names no Secret. The controller and all node services need the same. It may be empty.
+	CHAPSecret string
+
 	Nodes     []string // addresses of petal's API, with or without a port
 	TokenFile string   // file with an access token for the operator role
 	Prefix    string   // prefix of disk names; each Kubernetes cluster needs a different one

@@ -22,16 +22,17 @@ import (
 // node serves the kubelet of one machine.
 type node struct {
 	spec.UnimplementedNodeServer
-	host  host.Host
-	fs    filesystem.Mounter
-	notes notes
-	id    string
-	site  string
-	log   *slog.Logger
+	secret string // Config.CHAPSecret
+	host   host.Host
+	fs     filesystem.Mounter
+	notes  notes
+	id     string
+	site   string
+	log    *slog.Logger
 }
 
 func newNode(conf Config) (*node, error) {
-	n := &node{host: host.Host{Root: conf.HostRoot}, notes: notes(conf.StateDir), site: conf.Site, log: conf.Log}
+	n := &node{host: host.Host{Root: conf.HostRoot}, notes: notes(conf.StateDir), site: conf.Site, secret: conf.CHAPSecret, log: conf.Log}
 	n.host.Warn = func(text string) { n.log.Warn("a volume has a problem", "problem", text) }
 	if conf.Machine == "" {
 		return nil, errors.New("the node service needs --machine")
@@ -84,8 +85,8 @@ func (n *node) NodeStageVolume(ctx context.Context, r *spec.NodeStageVolumeReque
 	if host.Sessions()[note.Target] < len(note.Portals) {
 		reach = host.Probe(note.Portals, host.PortalTimeout)
 	}
-	dev, missed, err := n.host.Attach(ctx, note.Disk, append(reach.Answering, reach.Silent...),
-		host.Account{User: r.Secrets[userKey], Secret: r.Secrets[secretKey]})
+	account := accountOf(r.Secrets, n.secret) // a target without CHAP ignores it
+	dev, missed, err := n.host.Attach(ctx, note.Disk, append(reach.Answering, reach.Silent...), host.Account{User: account.User, Secret: account.Secret})
 	if missed = errors.Join(reach.Refused, missed); missed != nil {
 		n.log.Warn("a volume has fewer paths than it should", "volume", r.VolumeId, "error", missed)
 	}

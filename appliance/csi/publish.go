@@ -98,6 +98,14 @@ func (c *controller) ControllerPublishVolume(ctx context.Context, r *spec.Contro
 	})
 }
 
+// accountOf returns the CHAP account in the secrets of a request, or else the driver's own. It is zero if there is neither.
+func accountOf(secrets map[string]string, own string) api.CHAPAccount {
+	if len(secrets) == 0 && own != "" {
+		return api.CHAPAccount{User: Name, Secret: own}
+	}
+	return api.CHAPAccount{User: secrets[userKey], Secret: secrets[secretKey]}
+}
+
 func checkSecrets(secrets map[string]string) error {
 	if len(secrets) > 0 && (secrets[userKey] == "" || secrets[secretKey] == "") {
 		return invalid("the Secret for CHAP needs the keys %q and %q", userKey, secretKey)
@@ -133,8 +141,9 @@ func (c *controller) admit(
 			return none, err
 		}
 	}
-	if len(r.Secrets) > 0 {
-		if _, err := petal.SetCHAP(ctx, t.Name, api.CHAPAccount{User: r.Secrets[userKey], Secret: r.Secrets[secretKey]}); err != nil {
+	// A volume without CHAP gets the driver's account only while no machine has it, because that machine could not reconnect.
+	if account := accountOf(r.Secrets, c.secret); len(r.Secrets) > 0 || account.User != "" && len(hostsOf(t)) == 0 {
+		if _, err := petal.SetCHAP(ctx, t.Name, account); err != nil {
 			return none, err
 		}
 	}

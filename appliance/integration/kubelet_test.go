@@ -96,9 +96,9 @@ func (k kubeletTest) volumes(t *testing.T) {
 	k.app.verify(t)
 	got := k.app.sh(t, `cat /proc/mounts; stat -c '%n has the group %g' /ext4 /xfs; echo size $(blockdev --getsize64 /dev/volume)`)
 	got += "\n" + k.machine.must(t, `echo sessions $(ls /sys/class/iscsi_session | wc -l), \
-		with CHAP $(cat /sys/class/iscsi_session/*/username | grep -c kubernetes)`)
+		with CHAP $(cat /sys/class/iscsi_session/*/username | grep -c kubernetes) and $(cat /sys/class/iscsi_session/*/username | grep -c csi.petal)`)
 	for _, want := range []string{`/dev/\S+ /ext4 ext4 rw,.*`, `/dev/\S+ /xfs xfs rw,.*discard.*`, "/ext4 has the group 2000", "/xfs has the group 2000",
-		fmt.Sprint("size ", rawVolume.mib<<20), "sessions 6, with CHAP 2"} {
+		fmt.Sprint("size ", rawVolume.mib<<20), "sessions 6, with CHAP 2 and 4"} {
 		if !regexp.MustCompile("(?m)^" + want + "$").MatchString(got) {
 			t.Errorf("no line matches %q:\n%s", want, got)
 		}

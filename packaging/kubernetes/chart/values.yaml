@@ -10,6 +10,10 @@ nodes: []
 # A Secret in the chart's namespace. Its key "token" holds an access token for the operator role.
 tokenSecret: petal-token
 
+# A Secret in the chart's namespace whose key "secret" holds the CHAP secret of the volumes. If this is empty, the chart makes one.
+# Set it if you deploy the output of `helm template`, which would make another secret each time.
+chapSecret: ""
+
 # The prefix of the names of the driver's disks. Kubernetes clusters that share a petal cluster
 # need different prefixes. Never change it while volumes exist.
 prefix: k8s

@@ -3,11 +3,13 @@ package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"log/slog"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
 
 	"petal/appliance/config"
@@ -25,6 +27,14 @@ func main() {
 		return nil
 	})
 	flag.StringVar(&conf.TokenFile, "token-file", "/etc/petal/token", "controller: `file` with an access token for the operator role")
+	flag.Func("chap-file", "`file` with the CHAP secret of the volumes whose storage class names none", func(path string) error {
+		secret, err := os.ReadFile(path)
+		conf.CHAPSecret = strings.TrimSpace(string(secret))
+		if err == nil && conf.CHAPSecret == "" {
+			return errors.New("the file is empty")
+		}
+		return err
+	})
 	flag.StringVar(&conf.Prefix, "prefix", "k8s", "controller: prefix of the names of its disks")
 	flag.BoolVar(&conf.Topology, "topology", false, "controller: enable CSI topology; set this if the node services run with --site")
 	flag.StringVar(&conf.StateDir, "state", "", "run the node service, which records attached volumes in this `directory`")

@@ -11,3 +11,5 @@ securityContext:
 resources:
   requests: {cpu: 10m, memory: 32Mi}
 {{- end }}
+
+{{- define "petal.chapSecret" }}{{ .Values.chapSecret | default "petal-csi-chap" }}{{ end }}

@@ -35,11 +35,13 @@ spec:
             - --socket=/csi/csi.sock
             - {{ join "," .Values.nodes | printf "--nodes=%s" | quote }}
             - --token-file=/etc/petal/token
+            - --chap-file=/etc/petal-chap/secret
             - --prefix={{ .Values.prefix }}
             - --topology={{ not (empty .Values.sites) }}
           volumeMounts:
             - {name: socket, mountPath: /csi}
             - {name: token, mountPath: /etc/petal, readOnly: true}
+            - {name: chap, mountPath: /etc/petal-chap, readOnly: true}
           {{- include "petal.confined" . | nindent 10 }}
         {{- $capacity := printf "--enable-capacity=%t" (not (empty .Values.sites)) }}
         {{- $sidecars := dict "provisioner" (list "--default-fstype=ext4" $capacity "--capacity-ownerref-level=2") "attacher" list "resizer" (list "--handle-volume-inuse-error=false") }}
@@ -83,6 +85,7 @@ spec:
       volumes:
         - {name: socket, emptyDir: {}}
         - {name: token, secret: {secretName: {{ .Values.tokenSecret | quote }}}}
+        - {name: chap, secret: {secretName: {{ include "petal.chapSecret" . | quote }}}}
         {{- with .Values.snapshotMetadata.tlsSecret }}
         - {name: tls, secret: {secretName: {{ quote . }}}}
         {{- end }}

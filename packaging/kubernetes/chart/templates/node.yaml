@@ -35,6 +35,7 @@ spec:
           args:
             - --socket=/csi/csi.sock
             - --state=/csi/volumes
+            - --chap-file=/etc/petal-chap/secret
             - --host-root=/proc/1/root
             - --site={{ $site }}
             - --machine=$(MACHINE)
@@ -47,6 +48,7 @@ spec:
             - {name: plugin, mountPath: /csi}
             - {name: kubelet, mountPath: {{ .kubeletDir }}, mountPropagation: Bidirectional}
             - {name: dev, mountPath: /dev}
+            - {name: chap, mountPath: /etc/petal-chap, readOnly: true}
         - name: registrar
           image: {{ .sidecars.registrar | quote }}
           args:
@@ -62,5 +64,6 @@ spec:
         - {name: registration, hostPath: {path: {{ .kubeletDir }}/plugins_registry, type: Directory}}
         - {name: kubelet, hostPath: {path: {{ .kubeletDir }}, type: Directory}}
         - {name: dev, hostPath: {path: /dev, type: Directory}}
+        - {name: chap, secret: {secretName: {{ include "petal.chapSecret" $ | quote }}}}
 {{- end }}
 {{- end }}
