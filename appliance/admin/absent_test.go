@@ -40,7 +40,7 @@ func TestLUNOfAbsentHost(t *testing.T) {
 				x := newExportedCopy(t)
 				x.sessions(func() map[string]int { return c.count })
 				succeeds(t)(nil, remove(x.client))
-				d, err := x.client.CreateDisk(ctx, api.NewDisk{Name: "next", Size: 1 << 20, Target: copyTarget})
+				d, err := x.client.CreateDisk(ctx, api.NewDisk{Name: "next", Size: 1 << 20, Target: copyTarget, Open: true})
 				if err != nil || len(d.Exports) != 1 || d.Exports[0].LUN != c.lun {
 					t.Errorf("the next disk is exported at %v, want LUN %d (error: %v)", d.Exports, c.lun, err)
 				}
@@ -59,7 +59,7 @@ func TestRestoreAtLUNInUse(t *testing.T) {
 	if luns := x.node.State().Target(copyTarget).LUNs; !api.IsKind(err, api.InUse) || len(luns) > 0 {
 		t.Fatalf("the target has the LUNs %v, and the error is %v", luns, err)
 	}
-	must(x.client.MapDisk(ctx, copyTarget, api.Mapping{Disk: "data", LUN: new(uint16)}))
+	must(x.client.MapDisk(ctx, copyTarget, api.Mapping{Disk: "data", LUN: new(uint16), Open: true, Force: true}))
 	must(nil, x.api.RestoreAccess(ctx, saved))
 }
 

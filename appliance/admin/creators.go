@@ -52,11 +52,11 @@ func (a *core) checkCreatorMayCreate(ctx context.Context, d api.NewDisk) (contex
 	if err := cmp.Or(err, checkNotTemporary(ctx, d.Name)); err != nil {
 		return ctx, err
 	}
-	if d.Host == "" && !d.NoExport {
-		return ctx, needsOperator(ctx, "creating a disk without a host", "name the host that gets the disk with --host")
-	}
 	if server.CallerOf(ctx).Host != "" {
-		return ctx, a.checkNameForHost(s, d.Name)
+		if d.Host == "" {
+			return ctx, needsOperator(ctx, "creating a disk without a host", "name the host that gets the disk with --host")
+		}
+		return ctx, checkNameForHost(s, d.Name)
 	}
 	if d.From == "" {
 		return ctx, nil
@@ -69,10 +69,9 @@ func (a *core) checkCreatorMayCreate(ctx context.Context, d api.NewDisk) (contex
 	return meta.BindNames(ctx, source), cmp.Or(checkNotTemporary(ctx, name), checkSameReaders(ctx, s, name, source, d.Name, d.Host))
 }
 
-// checkNameForHost keeps the token of a host out of the names and the targets of others.
-func (a *core) checkNameForHost(s *meta.State, name string) error {
-	_, foreign := tokenThatGains(s, "", name)
-	if foreign || s.Disk(name) == nil && s.Target(targetName(a.defaultTarget(name))) != nil {
+// checkNameForHost keeps the token of a host out of the names of others.
+func checkNameForHost(s *meta.State, name string) error {
+	if _, foreign := tokenThatGains(s, "", name); foreign {
 		return &api.Error{Kind: api.Forbidden, Message: fmt.Sprintf("disk %q: the name is reserved for others", name), Advice: "choose another name"}
 	}
 	return nil

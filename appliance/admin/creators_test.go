@@ -8,7 +8,6 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/backup"
-	"petal/appliance/telemetry"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/tools/testenv"
@@ -19,7 +18,6 @@ const testDiskSize = 1 << 20
 // serviceWithHosts returns a lone node whose hosts web1 and web2 have the disks one and two, each with the snapshot s.
 func serviceWithHosts(t *testing.T) *core {
 	a, ctx, must := loneService(t), t.Context(), succeeds(t)
-	a.monitor = &telemetry.Monitor{Node: a.node, Server: a.server}
 	must(a.api.SetTrash(ctx, api.TrashChange{Keep: 3600}))
 	for host, disk := range map[string]string{"web1": "one", "web2": "two"} {
 		must(a.api.AddHost(ctx, api.NewHost{Name: host, System: api.Linux, Initiators: []string{"iqn.2026-11.com.example:" + host}}))
@@ -49,7 +47,10 @@ func TestCreatorMakesDisks(t *testing.T) {
 	must(c.CreateDisk(ctx, api.NewDisk{Name: "closed", From: "one@s", NoExport: true}))
 	must(c.ChangeDisk(ctx, "one", api.DiskChange{Size: new(uint64(2 * testDiskSize))}))
 
-	forbidden(c.CreateDisk(ctx, api.NewDisk{Name: "x", Size: testDiskSize}))
+	if d, err := c.CreateDisk(ctx, api.NewDisk{Name: "plain", Size: testDiskSize}); err != nil || len(d.Exports) > 0 {
+		t.Errorf("a disk for nobody has the exports %v (%v)", d.Exports, err)
+	}
+	forbidden(c.CreateDisk(ctx, api.NewDisk{Name: "x", Size: testDiskSize, Open: true}))
 	forbidden(c.CreateDisk(ctx, api.NewDisk{Name: "x", From: "one@s", Host: "web2"}))
 	forbidden(c.CreateDisk(ctx, api.NewDisk{Name: "x", From: "one", Copy: true, Host: "web2"}))
 	forbidden(c.CreateDisk(ctx, api.NewDisk{Name: "pve.x", From: "one@s", NoExport: true}))
@@ -79,6 +80,12 @@ func TestCreatorRestoresFromTrash(t *testing.T) {
 	must(nil, a.api.DeleteDisk(ctx, "one", api.DeleteDisk{Snapshots: true, Force: true}))
 	forbidden(c.RestoreTrash(ctx, "one", api.Restore{Host: "web2"}))
 	must(c.RestoreTrash(ctx, "one", api.Restore{Host: "web1"}))
+
+	must(a.api.CreateDisk(ctx, api.NewDisk{Name: "open", Size: testDiskSize, Open: true}))
+	must(nil, a.api.DeleteDisk(ctx, "open", api.DeleteDisk{}))
+	if x, err := c.RestoreTrash(ctx, "open", api.Restore{}); err != nil || len(x.Exports) > 0 {
+		t.Errorf("a creator has opened a disk at %v (%v)", x.Exports, err)
+	}
 
 	must(a.api.RollBack(ctx, "two", api.Rollback{Snapshot: "s", Force: true}))
 	must(a.api.ChangeHost(ctx, "web2", api.HostChange{RemoveDisks: []string{"two"}, Force: true}))
@@ -130,7 +137,7 @@ func TestHostTokenReachesOnlyItsHost(t *testing.T) {
 	forbidden(c.CreateDisk(ctx, api.NewDisk{Name: "new", Size: testDiskSize, Host: "web1"}))
 
 	// The hosts now share a target, in which each has its own LUN, and the disk one.
-	must(a.api.ChangeHost(ctx, "web2", api.HostChange{AddDisks: []string{"one"}}))
+	must(a.api.ChangeHost(ctx, "web2", api.HostChange{AddDisks: []string{"one"}, Shared: true}))
 	must(a.api.MapDisk(ctx, one, api.Mapping{Disk: "two", Initiators: []string{"web2"}}))
 	var seen strings.Builder
 	see := func(answer any, err error) {

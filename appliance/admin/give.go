@@ -233,6 +233,9 @@ func (a admission) exportAgain(ctx context.Context, d *disks.Disk, x exports.For
 	if err != nil || rules.Closed { // its hosts have been removed
 		return err
 	}
+	if server.CallerOf(ctx).Role == api.Creator && !rules.Restricts() { // that role opens no disk
+		return nil
+	}
 	s, target, lun := a.node.State(), x.Target, &x.LUN
 	if t := s.Target(target); t != nil && !s.Left(d.ID, x.Export) && !a.fits(t, x.LUN, rules) {
 		target, lun = a.ownTarget(s, d.Name, nil), nil

@@ -12,7 +12,6 @@ import (
 	"testing"
 
 	"petal/appliance/api"
-	"petal/appliance/telemetry"
 	"petal/appliance/transfer"
 	"petal/cluster"
 	"petal/cluster/meta"
@@ -52,7 +51,6 @@ type siteDisk struct {
 
 func newSite(t *testing.T) *site {
 	x := &site{core: loneService(t), t: t, must: succeeds(t), hosts: map[string]*siteHost{}}
-	x.monitor = &telemetry.Monitor{Node: x.node, Server: x.server}
 	x.node.Sessions.Serve(func() map[string]int { return nil }, func(string) []string { return nil }) // no session outlives a check
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	x.must(nil, err)

@@ -19,7 +19,7 @@ func TestHostWithoutCHAPIsRecorded(t *testing.T) {
 		c, warnings := remoteClient(t, a, api.NewAccess{Name: name, Role: api.Operator, AccessLimits: api.AccessLimits{Prefix: prefix}}), ""
 		c.OnWarning = func(text string) { warnings += text }
 		target := a.defaultTarget(prefix + name)
-		must(c.CreateDisk(ctx, api.NewDisk{Name: prefix + name, Size: 1 << 20}))
+		must(c.CreateDisk(ctx, api.NewDisk{Name: prefix + name, Size: 1 << 20, Open: true}))
 		must(c.SetACL(ctx, target, initiators))
 		recorded := slices.ContainsFunc(a.node.State().Events(), func(e *change.Event) bool {
 			return e.Code == "target.host-without-chap" && e.About.Name == target && strings.Contains(e.Text, "db1")

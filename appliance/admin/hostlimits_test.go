@@ -5,13 +5,11 @@ import (
 	"testing"
 
 	"petal/appliance/api"
-	"petal/appliance/telemetry"
 )
 
 // TestUnusableDisks gives a host disks that its system cannot use, in several ways.
 func TestUnusableDisks(t *testing.T) {
 	a, ctx, must := loneService(t), t.Context(), succeeds(t)
-	a.monitor = &telemetry.Monitor{Node: a.node, Server: a.server}
 	c, warnings := remoteClient(t, a, api.NewAccess{Name: "admin", Role: api.Operator}), ""
 	c.OnWarning = func(text string) { warnings += text }
 	refused := func(_ any, err error) {

@@ -4,13 +4,11 @@ import (
 	"testing"
 
 	"petal/appliance/api"
-	"petal/appliance/telemetry"
 )
 
 // TestHostsOfNarrowToken checks that a token with a prefix can neither name the hosts of others, nor learn their initiators.
 func TestHostsOfNarrowToken(t *testing.T) {
 	a, ctx, must := loneService(t), t.Context(), succeeds(t)
-	a.monitor = &telemetry.Monitor{Node: a.node, Server: a.server}
 	must(a.api.CreateDisk(ctx, api.NewDisk{Name: "theirs", Size: 1 << 20, NoExport: true}))
 	for name, disks := range map[string][]string{"db1": nil, "ci.shared": {"theirs"}, "ci.own": nil} {
 		must(a.api.hosts.AddHost(ctx, api.NewHost{Name: name, System: api.Linux, Initiators: []string{"iqn.2026-11.host:" + name}, Disks: disks}))

@@ -9,6 +9,8 @@ import (
 
 	"petal/appliance/config"
 	"petal/appliance/export"
+	"petal/appliance/keypair"
+	"petal/appliance/telemetry"
 	"petal/cluster"
 	"petal/cluster/times"
 )
@@ -40,5 +42,11 @@ func serviceOf(t *testing.T, node *cluster.Node) *core {
 	exports := export.New(export.Config{Node: node, Log: log})
 	t.Cleanup(exports.Server().Close)
 	conf := config.Default(t.TempDir())
-	return New(Config{Node: node, Exports: exports, Log: log, Process: Process{Config: func() *config.Config { return conf }}}).diskService.core
+	process := Process{
+		Config:         func() *config.Config { return conf },
+		ConfigProblems: func() (reload, cluster string) { return "", "" },
+		Certificate:    func() *keypair.Certificate { return &keypair.Certificate{} },
+	}
+	monitor := &telemetry.Monitor{Node: node, Server: exports.Server()}
+	return New(Config{Node: node, Exports: exports, Monitor: monitor, Log: log, Process: process}).diskService.core
 }

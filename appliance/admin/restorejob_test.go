@@ -13,7 +13,6 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/backup"
 	"petal/appliance/stream"
-	"petal/appliance/telemetry"
 	"petal/appliance/transfer"
 	"petal/cluster/job"
 	"petal/cluster/meta"
@@ -34,7 +33,6 @@ func newRestoreRig(t *testing.T) *restoreRig {
 	t.Cleanup(func() { unix.Prctl(unix.PR_SET_DUMPABLE, 1, 0, 0, 0) })
 	r := &restoreRig{core: loneService(t), t: t, must: succeeds(t), dir: filepath.Join(t.TempDir(), "share")}
 	r.must(nil, os.Mkdir(r.dir, 0o700))
-	r.monitor = &telemetry.Monitor{Node: r.node, Server: r.server}
 	r.store, r.key = writeTwoBackups(t, r.dir)
 	keys, _ := backup.ParseKeys([]byte(r.key))
 	r.must(r.api.AddBackupStore(t.Context(), api.NewBackupStore{Name: "nas", URL: r.dir, Recipients: keys.Recipients(), LendKey: true}))

@@ -40,7 +40,7 @@ func newExportedCopy(t *testing.T) *exportedCopy {
 	var full bytes.Buffer
 	must(nil, x.api.Send(ctx, "data", api.Contents{Snapshot: "one"}, &full))
 	must(nil, x.api.Send(ctx, "data", api.Contents{Snapshot: "two", Since: "one"}, &x.increment))
-	must(x.client.Receive(ctx, "copy", api.Receive{Export: true, Target: copyTarget}, &full))
+	must(x.client.Receive(ctx, "copy", api.Receive{Export: true, Target: copyTarget, Open: true}, &full))
 	x.client.OnWarning = func(text string) { x.warnings += text + "\n" }
 	x.sessions(func() map[string]int { return nil })
 	return x
