@@ -141,11 +141,16 @@ appliance/telemetry       > cluster, cluster/job, cluster/meta, cluster/query, p
 appliance/transfer        > cluster, cluster/job, cluster/meta, cluster/volume, placement, appliance/api, appliance/apierr, appliance/health
                           > appliance/stream, appliance/backup, cluster/meta/metapb, cluster/query, cluster/waits/cause
                           > appliance/rebuild, cluster/badsector, cluster/grant, cluster/mounts
-appliance/admin           > cluster, cluster/job, cluster/meta, cluster/meta/metapb, cluster/query, cluster/snapshot, cluster/times, placement, target
+appliance/internal/lists
+appliance/access          > cluster, cluster/grant, cluster/meta, cluster/meta/metapb, cluster/query, placement, target, target/lun, appliance/api
+                          > appliance/api/server, appliance/apierr, appliance/config, appliance/export, appliance/hostscript, appliance/stream
+                          > appliance/telemetry, appliance/internal/lists
+appliance/admin           > appliance/access, appliance/internal/lists
+                          > cluster, cluster/job, cluster/meta, cluster/meta/metapb, cluster/query, cluster/snapshot, cluster/times, placement, target
                           > appliance/people
-                          > target/lun, appliance/api, appliance/api/server, appliance/apierr, appliance/config, appliance/export, appliance/health
+                          > appliance/api, appliance/api/server, appliance/apierr, appliance/config, appliance/export, appliance/health
                           > appliance/doctor, appliance/keypair, appliance/logging, appliance/notify, appliance/stream, appliance/telemetry, appliance/transfer
-                          > appliance/backup, appliance/drive, appliance/hostscript, appliance/rebuild, cluster/grant
+                          > appliance/backup, appliance/drive, appliance/rebuild, cluster/grant
 appliance/web/form        > appliance/api, appliance/api/server, appliance/config
 appliance/web             > appliance/admin, appliance/api, appliance/api/server, appliance/health, appliance/people, appliance/web/form
 appliance                 > cluster, cluster/meta, target, appliance/admin, appliance/api, appliance/api/server, appliance/config

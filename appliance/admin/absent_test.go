@@ -5,7 +5,6 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/export"
-	"petal/cluster/meta/disks"
 	"petal/tools/testenv"
 )
 
@@ -61,18 +60,4 @@ func TestRestoreAtLUNInUse(t *testing.T) {
 	}
 	must(x.client.MapDisk(ctx, copyTarget, api.Mapping{Disk: "data", LUN: new(uint16), Open: true, Force: true}))
 	must(nil, x.api.RestoreAccess(ctx, saved))
-}
-
-// TestHostsOfDeadNode checks that only a deletion goes on beside a dead node, once its death is not recent, and that it sets the LUNs aside.
-func TestHostsOfDeadNode(t *testing.T) {
-	testenv.PastLoss(t)
-	for _, recent := range []bool{false, true} {
-		absent := absentHosts{unknownAt: []string{"n2"}, failingOver: recent}
-		for _, deletion := range []bool{false, true} {
-			err := absent.check(&disks.Disk{Name: "data"}, "", deletion)
-			if api.IsKind(err, api.InUse) != (recent || !deletion) || !absent.mayReturn() {
-				t.Errorf("recent death: %v, deletion: %v, error: %v", recent, deletion, err)
-			}
-		}
-	}
 }

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"time"
 
+	"petal/appliance/access"
 	"petal/appliance/api"
 	"petal/appliance/api/server"
 	"petal/appliance/apierr"
@@ -60,7 +61,7 @@ func (a tokens) CreateAccess(ctx context.Context, n api.NewAccess) (api.Access, 
 		return api.Access{}, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("an access token cannot be valid for %d seconds", n.Seconds),
 			Advice: "omit the lifetime to create a token that is valid until it is removed"}
 	}
-	token := logins.Access{Name: n.Name, Role: string(n.Role), Host: targetName(n.Host), Prefix: n.Prefix, Quota: n.Quota, FollowRules: n.FollowRules,
+	token := logins.Access{Name: n.Name, Role: string(n.Role), Host: access.Name(n.Host), Prefix: n.Prefix, Quota: n.Quota, FollowRules: n.FollowRules,
 		KeepFor: time.Duration(min(n.KeepFor, uint64(maxAccessLife/time.Second))) * time.Second}
 	if n.Role == api.Replica {
 		token.KeepFor = cmp.Or(token.KeepFor, defaultKeepFor)

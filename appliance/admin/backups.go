@@ -12,6 +12,7 @@ import (
 	"petal/appliance/apierr"
 	"petal/appliance/backup"
 	"petal/appliance/health"
+	"petal/appliance/internal/lists"
 	"petal/appliance/transfer"
 	"petal/cluster"
 	"petal/cluster/meta"
@@ -84,7 +85,7 @@ func (a backups) setStore(ctx context.Context, old *plans.BackupStore, x plans.B
 			return api.BackupStore{}, apierr.From(err)
 		}
 	}
-	if len(c.HeldKeys) > 0 || s.Supports(change.StoreOptions) && (old == nil || len(without(old.Recipients, x.Recipients)) > 0) {
+	if len(c.HeldKeys) > 0 || s.Supports(change.StoreOptions) && (old == nil || len(lists.Without(old.Recipients, x.Recipients)) > 0) {
 		x.KeyChecked = time.Now()
 	}
 	if old != nil && s.Supports(change.StoreOptions) && (moves || x.Verify != old.Verify || x.Origin != old.Origin) {
@@ -93,7 +94,7 @@ func (a backups) setStore(ctx context.Context, old *plans.BackupStore, x plans.B
 	if err := a.commit(ctx, a.node.Submit(ctx, x.Command(old)), "backup store set", "name", x.Name, "url", x.URL); err != nil || old == nil {
 		return describeStore(&x), err
 	}
-	if dropped := without(old.Recipients, x.Recipients); len(dropped) > 0 {
+	if dropped := lists.Without(old.Recipients, x.Recipients); len(dropped) > 0 {
 		api.Warn(ctx, fmt.Sprintf("new backups in store %s are no longer encrypted for %s; keep the private keys until the earlier backups have expired",
 			x.Name, phrase.And(dropped)))
 	}
@@ -167,7 +168,7 @@ func applyStoreChange(x *plans.BackupStore, secrets *transfer.StoreSecrets, c ap
 	}
 	x.Region, x.Limit, x.Verify = *cmp.Or(c.Region, &x.Region), *cmp.Or(c.Limit, &x.Limit), *cmp.Or(c.Verify, &x.Verify)
 	x.LendKey, x.SaveSettings = *cmp.Or(c.LendKey, &x.LendKey), *cmp.Or(c.SaveSettings, &x.SaveSettings)
-	if len(c.HeldKeys) > 0 && len(without(x.Recipients, c.HeldKeys)) == len(x.Recipients) {
+	if len(c.HeldKeys) > 0 && len(lists.Without(x.Recipients, c.HeldKeys)) == len(x.Recipients) {
 		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the backups in store %s are not encrypted for this private key", x.Name),
 			Advice: "find the right key; if it is lost, create a new one, and give its public key with --recipient, which begins new full backups"}
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"petal/appliance/access"
 	"petal/appliance/api"
 	"petal/appliance/api/server"
 	"petal/appliance/apierr"
@@ -159,7 +160,7 @@ func checkCreatorMayRestore(ctx context.Context, s *meta.State, n api.NewRestore
 // That may be the host, or a token whose prefix covers only the new name. source is nil if the disk no longer exists.
 func checkSameReaders(ctx context.Context, s *meta.State, sourceName string, source *disks.Disk, name, host string) error {
 	if host != "" {
-		h, err := findHost(s, host)
+		h, err := access.FindHost(s, host)
 		if err != nil {
 			return err
 		}
@@ -210,7 +211,7 @@ func (s *Service) AddHost(ctx context.Context, h api.NewHost) (api.Host, error) 
 			return api.Host{}, err
 		}
 	}
-	return s.hosts.AddHost(ctx, h)
+	return s.Service.AddHost(ctx, h)
 }
 
 func (a *core) checkOwnMachine(ctx context.Context, h api.NewHost) error {
@@ -218,7 +219,7 @@ func (a *core) checkOwnMachine(ctx context.Context, h api.NewHost) error {
 	if err != nil {
 		return err
 	}
-	initiators, err := accessList(h.Initiators)
+	initiators, err := access.Names(h.Initiators)
 	if err != nil {
 		return err
 	}
@@ -227,7 +228,7 @@ func (a *core) checkOwnMachine(ctx context.Context, h api.NewHost) error {
 		return &api.Error{Kind: api.Forbidden, Message: "the token of a host can add it only with exactly one initiator", Advice: advice}
 	}
 	for _, g := range s.InitiatorGroups() {
-		own := g.Name == targetName(h.Name)
+		own := g.Name == access.Name(h.Name)
 		if own && s.HostNamed(g.Name) == nil || !own && slices.Contains(g.Initiators, initiators[0]) {
 			return &api.Error{Kind: api.Forbidden, Message: "another host or group has this initiator, or the name of the host", Advice: advice}
 		}

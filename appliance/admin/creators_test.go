@@ -122,7 +122,7 @@ func TestHostTokenReachesOnlyItsHost(t *testing.T) {
 	a, ctx, must, forbidden := serviceWithHosts(t), t.Context(), succeeds(t), forbids(t)
 	c := hostClient(t, a, "web1", api.Viewer)
 	must(nil, a.node.Submit(ctx, &metapb.UpdateNode{Node: uint32(a.node.Self()), Portals: []string{"127.0.0.1:3260,1"}})) // only for the script
-	one, two := a.defaultTarget("one"), a.defaultTarget("two")
+	one, two := a.admit.DefaultTarget("one"), a.admit.DefaultTarget("two")
 	if script, err := c.Hosts().Script(ctx, "web1"); err != nil || script.Secrets[one] == "" {
 		t.Errorf("its own script: %+v, %v", script.Secrets, err)
 	}

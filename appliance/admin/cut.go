@@ -46,7 +46,7 @@ func (a *core) cutDisksIf(ctx context.Context, disks []cluster.CutDisk, labels [
 }
 
 // rollBack performs a cut that replaces the contents of disk d. Without force, it fails if a host may use the disk. It checks that while reads
-// and writes wait, so a host that logs in later never sees the former contents. The caller must have called checkMayRollBack,
+// and writes wait, so a host that logs in later never sees the former contents. The caller must have called CheckMayRollBack,
 // or the hosts of a disk that was already in use would wait needlessly.
 func (a *core) rollBack(ctx context.Context, d *disks.Disk, cut cluster.CutDisk, force bool) error {
 	var check func() error
@@ -55,7 +55,7 @@ func (a *core) rollBack(ctx context.Context, d *disks.Disk, cut cluster.CutDisk,
 			if len(a.node.State().Exports(d.ID)) == 0 { // a silent node need not delay the cut
 				return nil
 			}
-			return a.checkMayRollBack(ctx, d)
+			return a.admit.CheckMayRollBack(ctx, d)
 		}
 	}
 	_, err := a.cutDisksIf(ctx, []cluster.CutDisk{cut}, nil, check)

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"petal/appliance/access"
 	"petal/appliance/api"
 	"petal/appliance/api/server"
 	"petal/appliance/apierr"
@@ -73,7 +74,7 @@ func (a diskService) diskNow(ctx context.Context, earlier *disks.Disk) (api.Disk
 func (a diskService) describeDisk(ctx context.Context, state *meta.State, d *disks.Disk, sessions map[string]int,
 	facts health.Disks, sizes footprints) api.Disk {
 	snapshots := slices.DeleteFunc(state.Snapshots(d.ID), (*disks.Snapshot).ForCopy)
-	out := api.Disk{ID: meta.UUID(d.ID), Name: d.Name, WWID: wwidOf(d.ID), Size: d.Size, Used: sizes.stored(d.Family, 0),
+	out := api.Disk{ID: meta.UUID(d.ID), Name: d.Name, WWID: access.WWID(d.ID), Size: d.Size, Used: sizes.stored(d.Family, 0),
 		Own: sizes.stored(d.Family, d.Epoch), BlockSize: d.BlockSize,
 		WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, Created: d.Created, Scheme: state.PlacementOf(d.Family).Scheme.String(),
 		Health: facts.Of(d), Earlier: facts.Earlier(d, snapshots), Exports: []api.Export{}, URLs: []string{},
@@ -81,7 +82,7 @@ func (a diskService) describeDisk(ctx context.Context, state *meta.State, d *dis
 		Part: disks.IsPart(d.Name), Stale: state.Stale(d), Copy: describeCopy(state, d), CopiedTo: copiedTo(state, d)}
 	out.Labels = describeLabels(d.Labels)
 	out.Footprint, out.InSnapshots = sizes.of(d)
-	out.Hosts, out.Open, out.CHAP = describeAudience(state, d)
+	out.Hosts, out.Open, out.CHAP = access.Audience(state, d)
 	// The name of an initiator may be all that protects the other disks of a foreign target.
 	if who := server.CallerOf(ctx); who.Narrow() && who.Host == "" && len(out.Hosts) > 0 && !a.api.Scope(who).Includes(server.Exports, d.Name) {
 		out.Hosts = []string{"(hidden)"}
@@ -90,32 +91,23 @@ func (a diskService) describeDisk(ctx context.Context, state *meta.State, d *dis
 	out.From, out.Clone = originOf(state, d)
 	out.Home, out.ActingHome = describeHome(state, d)
 	out.Class, out.SealedClass = describeClasses(state.PlacementOf(d.Family).Classes)
-	out.Limits, out.OffloadByMap, out.StoredAccess = describeLimits(d.Limits), d.ByMap, storedRules(a.node, state, d)
+	out.Limits, out.OffloadByMap, out.StoredAccess = describeLimits(d.Limits), d.ByMap, access.StoredRules(a.node, state, d)
 	for _, x := range state.Exports(d.ID) {
 		out.Exports = append(out.Exports, api.Export{Target: x.Target, LUN: x.LUN})
 		for _, address := range export.Addresses(state.Node(a.node.Self())) {
 			out.URLs = append(out.URLs, fmt.Sprintf("iscsi://%s/%s/%d", address, x.Target, x.LUN))
 		}
 	}
-	for _, target := range exportingTargets(state, d.ID) {
+	for _, target := range access.TargetsOf(state, d.ID) {
 		out.Sessions += sessions[target]
 	}
 	return out
 }
 
-// exportingTargets lists the targets that export a disk. Each occurs once.
-func exportingTargets(state *meta.State, id meta.ID) []string {
-	var out []string
-	for _, x := range state.Exports(id) {
-		out = append(out, x.Target)
-	}
-	return slices.Compact(out)
-}
-
 func (a diskService) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, error) {
-	spec := cluster.DiskSpec{Name: d.Name, Size: d.Size, BlockSize: d.BlockSize, WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, LUN: d.LUN}
-	request := exportRequest{host: d.Host, initiators: d.Initiators, open: d.Open, noExport: d.NoExport, target: d.Target, lun: d.LUN}
-	err := a.admit.check(ctx, &request, &disks.Disk{Name: d.Name, Size: d.Size, BlockSize: d.BlockSize})
+	spec := cluster.DiskSpec{Name: d.Name, Size: d.Size, BlockSize: d.BlockSize, WriteBack: d.WriteBack, ReadOnly: d.ReadOnly}
+	request := access.Request{Host: d.Host, Initiators: d.Initiators, Open: d.Open, NoExport: d.NoExport, Target: d.Target, LUN: d.LUN}
+	err := a.admit.Check(ctx, &request, &disks.Disk{Name: d.Name, Size: d.Size, BlockSize: d.BlockSize})
 	if err != nil {
 		return api.Disk{}, err
 	}
@@ -129,34 +121,19 @@ func (a diskService) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, e
 		return api.Disk{}, err
 	}
 	ctx = meta.BindNames(ctx, a.node.State().Disk(spec.FromDisk)) // the access rules and the data must come from the same disk
-	source, skipped, err := sourceRules(ctx, a.node, spec.FromDisk)
+	finish, err := a.admit.Prepare(ctx, request, &spec)
 	if err != nil {
 		return api.Disk{}, err
-	}
-	if spec.Target, err = a.admit.place(request, d.Name, nil, source); err != nil {
-		return api.Disk{}, err
-	}
-	spec.ACL, spec.Guard = request.initiators, source // a disk without a target stores the rules
-	if spec.Target != "" {
-		if spec.Guard, err = a.admit.rulesFor(ctx, request, spec.Target, source); err != nil {
-			return api.Disk{}, err
-		}
-		spec.TargetExists = !request.names(source) // a new target would be open
 	}
 	made, err := a.createDisk(ctx, spec)
 	if err := a.publish(ctx, err); err != nil {
 		return api.Disk{}, err
 	}
 	a.log.Info("disk created", "disk", d.Name, "bytes", made.Size, "target", spec.Target, "from", d.From)
-	if spec.Target != "" && request.inherits(source) != nil && len(skipped) > 0 {
-		api.Warn(ctx, fmt.Sprintf("disk %s is exported by several targets with different access rules; disk %s does not inherit the rules of %s",
-			spec.FromDisk, d.Name, phrase.Some(skipped)))
-	}
-	a.admit.report(ctx, request, d.Name, spec.Target, source, spec.Guard)
 	warnUnfitHome(ctx, a.node.State(), spec)
 	warnUncached(ctx, a.node.State(), made.ID)
 	a.warnOneCopy(ctx, d.Name)
-	if err := a.admit.giveToHost(ctx, request.host, made); err != nil {
+	if err := finish(made); err != nil {
 		return api.Disk{}, err
 	}
 	return a.diskNow(ctx, made)
@@ -201,26 +178,6 @@ func (a diskService) setLayout(ctx context.Context, spec *cluster.DiskSpec, from
 	return err
 }
 
-// warnMistaken warns if hosts may mistake a newly exported disk for an earlier one. That happens only if the target has no other LUN left.
-func (a *core) warnMistaken(ctx context.Context, target, disk string) {
-	state := a.node.State()
-	d := state.Disk(disk)
-	if d == nil {
-		return
-	}
-	for _, x := range state.Exports(d.ID) {
-		if x.Target == target && state.Mistaken(d.ID, x) {
-			api.Warn(ctx, fmt.Sprintf("LUN %d of %s belonged to another disk that hosts may still be using: "+
-				"a host that reconnects would write to disk %q as if it were the old disk; log such hosts out first", x.LUN, x.Target, disk))
-		}
-	}
-}
-
-// defaultTarget returns the name of the target that exports a disk if none is specified.
-func (a *core) defaultTarget(disk string) string {
-	return a.process.Config().ISCSI.IQNBase + ":" + disk
-}
-
 func (a diskService) ChangeDisk(ctx context.Context, name string, c api.DiskChange) (api.Disk, error) {
 	s := a.node.State()
 	d := s.Disk(name)
@@ -236,7 +193,7 @@ func (a diskService) ChangeDisk(ctx context.Context, name string, c api.DiskChan
 		return api.Disk{}, err
 	}
 	if c.Size != nil && *c.Size < d.Size && c.Shrink && !c.Force {
-		if _, err := a.checkReleased(ctx, d, harmOfRemoval, false); err != nil {
+		if _, err := a.admit.CheckReleased(ctx, d, access.HarmOfRemoval, false); err != nil {
 			return api.Disk{}, err
 		}
 	}
@@ -272,7 +229,7 @@ func (a diskService) ChangeDisk(ctx context.Context, name string, c api.DiskChan
 	}
 	a.api.trash.warnTrashed(ctx, before, d.ID)
 	if old := before.DiskByID(d.ID); old != nil && !old.WriteBack && d.WriteBack {
-		if _, inUse := a.checkDiskUnused(ctx, d, ""); inUse != nil {
+		if _, inUse := a.admit.CheckDiskUnused(ctx, d, ""); inUse != nil {
 			api.Warn(ctx, fmt.Sprintf("hosts that are logged in may still take disk %s for write-through and send no flushes, "+
 				"so a crash could lose data that they have synced; attach the disk again on these hosts", d.Name))
 		}
@@ -281,8 +238,8 @@ func (a diskService) ChangeDisk(ctx context.Context, name string, c api.DiskChan
 		a.warnOneCopy(ctx, d.Name)
 	}
 	if c.Size != nil || c.WriteBack != nil {
-		for _, target := range exportingTargets(a.node.State(), d.ID) {
-			a.admit.warnUnusable(ctx, target, d.Name)
+		for _, target := range access.TargetsOf(a.node.State(), d.ID) {
+			a.admit.WarnUnusable(ctx, target, d.Name)
 		}
 	}
 	if c.OffloadByMap != nil && *c.OffloadByMap {
@@ -329,13 +286,13 @@ func (a diskService) DeleteDisk(ctx context.Context, name string, o api.DeleteDi
 	}
 	inUse := o.Force
 	if !o.Force {
-		absent, err := a.checkReleased(ctx, d, harmOfRemoval, true)
+		absent, err := a.admit.CheckReleased(ctx, d, access.HarmOfRemoval, true)
 		if err != nil {
 			return err
 		}
-		inUse = absent.mayReturn()
+		inUse = absent.MayReturn()
 	}
-	if err := cmp.Or(a.cancelMove(ctx, d), a.admit.keepSecrets(ctx, d)); err != nil {
+	if err := cmp.Or(a.cancelMove(ctx, d), a.admit.KeepSecrets(ctx, d)); err != nil {
 		return err
 	}
 	err := a.node.DiscardDisk(meta.BindNames(ctx, d), name, inUse, o.Snapshots, o.Permanently)
@@ -343,16 +300,7 @@ func (a diskService) DeleteDisk(ctx context.Context, name string, o api.DeleteDi
 		return err
 	}
 	a.api.trash.warnTrashed(ctx, before, d.ID)
-	return a.dropDefaultTarget(ctx, name)
-}
-
-// dropDefaultTarget removes the target that was created for a disk, unless it has LUNs or access rules.
-func (a *core) dropDefaultTarget(ctx context.Context, disk string) error {
-	t := a.node.State().Target(a.defaultTarget(disk))
-	if t == nil || len(t.LUNs) > 0 || len(t.ACL) > 0 || t.CHAP.Enabled() || t.Limited() {
-		return nil
-	}
-	return a.publish(ctx, a.node.Targets.DeleteTarget(ctx, t.Name))
+	return a.admit.DropDefaultTarget(ctx, name)
 }
 
 func describeLimits(l disks.Limits) *api.Limits {

@@ -2,7 +2,7 @@
 // tokens in requests; the API's server checks those before it calls Service.
 //
 // The operations are grouped by the kind of object on which they act. Each kind has one small type (disks,
-// snapshots, targets, ...), and Service embeds them all. Every operation that changes something takes the
+// snapshots, nodes, ...), and Service embeds them all, together with those of package access. Every operation that changes something takes the
 // same steps:
 //
 //  1. Resolve names, and check the things that the cluster state does not record, such as sessions and free

@@ -3,15 +3,12 @@ package admin
 import (
 	"context"
 	"fmt"
-	"slices"
 
 	"petal/appliance/api"
 	"petal/appliance/api/server"
-	"petal/appliance/apierr"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
-	"petal/cluster/meta/exports"
 	"petal/cluster/phrase"
 )
 
@@ -30,19 +27,6 @@ func (a *core) reportDropped(ctx context.Context, code change.EventCode, about c
 func (a *core) recordWarning(ctx context.Context, code change.EventCode, about change.About, text string) {
 	if _, err := a.node.Propose(ctx, change.Note(code, about, text)); err != nil {
 		api.Warn(ctx, fmt.Sprintf("the change is made, but this warning is missing from the events: %v", err))
-	}
-}
-
-// without returns the elements of a list that the other list lacks.
-func without[T comparable](list, other []T) []T {
-	return slices.DeleteFunc(slices.Clone(list), func(x T) bool { return slices.Contains(other, x) })
-}
-
-// reportDroppedNames reports the names that a new access list or mask omits. A conditional request is not reported,
-// because its sender has seen the old list. Neither is an empty list, which admits everybody.
-func (a *core) reportDroppedNames(ctx context.Context, target, list string, old, now []string) {
-	if gone := without(old, now); len(gone) > 0 && len(now) > 0 && server.IfVersion(ctx) == "" {
-		a.reportDropped(ctx, "target.rules-dropped", change.AboutName("target", target), list+" of "+target, "no longer has "+someNames(gone))
 	}
 }
 
@@ -69,16 +53,4 @@ func mustWait(ctx context.Context, s *meta.State, now, deletes bool) (bool, erro
 			Advice: "finish the upgrade, or run the command with --delete-now as root on a node"}
 	}
 	return false, nil
-}
-
-// currentTarget catches up with the cluster state, and returns a target. It fails if the request expects another version.
-func (a *core) currentTarget(ctx context.Context, name string) (*exports.Target, error) {
-	if err := a.node.Sync(ctx); err != nil {
-		return nil, apierr.From(err)
-	}
-	t, err := findTarget(a.node.State(), name)
-	if err != nil {
-		return nil, err
-	}
-	return t, apierr.From(t.CheckVersion(server.IfVersion(ctx)))
 }

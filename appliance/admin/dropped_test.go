@@ -60,7 +60,7 @@ func TestListsChangeOnlyAsRead(t *testing.T) {
 	a, ctx, must := loneService(t), t.Context(), succeeds(t)
 	c := remoteClient(t, a, api.NewAccess{Name: "ci", Role: api.Operator})
 	must(c.CreateDisk(ctx, api.NewDisk{Name: "data", Size: 1 << 20, NoExport: true}))
-	target, version := a.defaultTarget("data"), api.NotExported
+	target, version := a.admit.DefaultTarget("data"), api.NotExported
 	for round, how := range []string{"share", "share", "acl", "mask"} {
 		var hosts sync.WaitGroup
 		errs, ctx := make([]error, 8), api.IfVersion(ctx, version)

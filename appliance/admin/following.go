@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"petal/appliance/access"
 	"petal/appliance/api"
 	"petal/appliance/apierr"
 	"petal/appliance/export"
@@ -206,7 +207,7 @@ func dueMoves(s *meta.State, sessions []api.NodeSession, now time.Time) (due []h
 		}
 		_, clone := originOf(s, d)
 		from, settled := map[placement.NodeID]bool{}, true
-		for _, target := range exportingTargets(s, d.ID) {
+		for _, target := range access.TargetsOf(s, d.ID) {
 			for _, x := range byTarget[target] {
 				from[machines[addressOf(x.Remote)]] = true
 				settled = settled && (g.Home == 0 && !clone || now.Sub(x.Since) >= followAfter)

@@ -312,7 +312,7 @@ func TestNothingIsOpenByDefault(t *testing.T) {
 	open := x.create(api.NewDisk{Name: "open", Size: 1 << 20, Open: true}, nil)
 	x.must(x.api.CreateSnapshots(ctx, api.NewSnapshots{Disks: []string{"open"}, Name: "s"}))
 	x.create(api.NewDisk{Name: "clone", From: "open@s"}, nil)
-	x.must(nil, x.node.Targets.LimitTarget(ctx, x.defaultTarget("open"), cluster.TargetLimits{PortalGroups: &[]uint16{1}}))
+	x.must(nil, x.node.Targets.LimitTarget(ctx, x.admit.DefaultTarget("open"), cluster.TargetLimits{PortalGroups: &[]uint16{1}}))
 	x.create(api.NewDisk{Name: "limited", From: "open@s"}, nil)
 	var stream bytes.Buffer
 	x.must(nil, x.api.Send(ctx, "open", api.Contents{Snapshot: "s"}, &stream))
@@ -322,7 +322,7 @@ func TestNothingIsOpenByDefault(t *testing.T) {
 	if x.reached(empty, "iqn.2026-11.host:stranger", "", "") != nil {
 		t.Error("a stranger can log in to a new target")
 	}
-	for _, at := range []string{empty, x.defaultTarget("open"), x.defaultTarget("missing")} {
+	for _, at := range []string{empty, x.admit.DefaultTarget("open"), x.admit.DefaultTarget("missing")} {
 		_, errCreate := x.api.CreateDisk(ctx, api.NewDisk{Name: "more", Size: 1 << 20, Target: at})
 		_, errReceive := x.api.Receive(ctx, "more", api.Receive{Export: true, Target: at}, bytes.NewReader(stream.Bytes()))
 		_, errMap := x.api.MapDisk(ctx, at, api.Mapping{Disk: "plain"})
@@ -331,7 +331,7 @@ func TestNothingIsOpenByDefault(t *testing.T) {
 		}
 	}
 	x.check()
-	if got := x.reached(x.defaultTarget("open"), "iqn.2026-11.host:stranger", "", ""); !slices.Equal(slices.Collect(maps.Values(got)), []*siteDisk{open}) {
+	if got := x.reached(x.admit.DefaultTarget("open"), "iqn.2026-11.host:stranger", "", ""); !slices.Equal(slices.Collect(maps.Values(got)), []*siteDisk{open}) {
 		t.Errorf("a stranger sees %v at the target of the open disk", got)
 	}
 }
@@ -342,7 +342,7 @@ func TestUndoOfSeveralDisks(t *testing.T) {
 	x, ctx := newSite(t), t.Context()
 	x.addHost("a")
 	first := x.create(api.NewDisk{Name: "first", Size: 1 << 20, Host: "a"}, nil)
-	second := x.create(api.NewDisk{Name: "second", Size: 1 << 20, Target: x.defaultTarget("first")}, first)
+	second := x.create(api.NewDisk{Name: "second", Size: 1 << 20, Target: x.admit.DefaultTarget("first")}, first)
 	x.must(x.api.CreateTarget(ctx, earlier))
 	x.must(x.api.SetACL(ctx, earlier, []string{"iqn.2026-11.host:other"}))
 	x.must(x.api.MapDisk(ctx, earlier, api.Mapping{Disk: "first"}))
@@ -379,7 +379,7 @@ func TestSecretOfReplica(t *testing.T) {
 	}
 	second.must(second.api.TakeOver(ctx, api.Takeover{Disks: []string{"data"}}))
 	d := &siteDisk{id: second.node.State().Disk("data").ID, hosts: map[*siteHost]bool{web: true},
-		logins: map[*siteHost]api.Export{web: {Target: second.defaultTarget("data")}}}
+		logins: map[*siteHost]api.Export{web: {Target: second.admit.DefaultTarget("data")}}}
 	second.hosts["web"], second.disks = web, []*siteDisk{d}
 	second.check()
 

@@ -18,7 +18,7 @@ func TestHostWithoutCHAPIsRecorded(t *testing.T) {
 	for name, prefix := range map[string]string{"wide": "", "narrow": "pve."} {
 		c, warnings := remoteClient(t, a, api.NewAccess{Name: name, Role: api.Operator, AccessLimits: api.AccessLimits{Prefix: prefix}}), ""
 		c.OnWarning = func(text string) { warnings += text }
-		target := a.defaultTarget(prefix + name)
+		target := a.admit.DefaultTarget(prefix + name)
 		must(c.CreateDisk(ctx, api.NewDisk{Name: prefix + name, Size: 1 << 20, Open: true}))
 		must(c.SetACL(ctx, target, initiators))
 		recorded := slices.ContainsFunc(a.node.State().Events(), func(e *change.Event) bool {

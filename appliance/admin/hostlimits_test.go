@@ -34,19 +34,19 @@ func TestUnusableDisks(t *testing.T) {
 	refused(c.Hosts().Change(ctx, "esx", api.HostChange{AddDisks: []string{"big"}}))
 	refused(c.CreateDisk(ctx, api.NewDisk{Name: "new", Size: 1 << 20, BlockSize: 4096, Host: "esx"}))
 	refused(c.CreateDisk(ctx, api.NewDisk{Name: "copy", From: "big", Copy: true, Host: "esx"}))
-	refused(c.CreateDisk(ctx, api.NewDisk{Name: "new", Size: esxiMaxSize + 1<<20, Initiators: esx.Initiators}))
+	refused(c.CreateDisk(ctx, api.NewDisk{Name: "new", Size: 64<<40 + 1<<20, Initiators: esx.Initiators}))
 
 	must(c.CreateDisk(ctx, api.NewDisk{Name: "good", Size: 1 << 20, Initiators: forESX}))
 	must(c.CreateDisk(ctx, api.NewDisk{Name: "open", Size: 1 << 20, BlockSize: 4096}))
 	if strings.Contains(warnings, "ESXi") {
 		t.Errorf("the warnings are %q", warnings)
 	}
-	must(c.SetACL(ctx, a.defaultTarget("open"), forESX))
+	must(c.SetACL(ctx, a.admit.DefaultTarget("open"), forESX))
 	warned("esx", "disk open, because it has blocks of 4096 bytes")
 	must(c.Hosts().Change(ctx, "esx", api.HostChange{AddDisks: []string{"open"}})) // it has the disk already
 	must(c.ChangeDisk(ctx, "good", api.DiskChange{WriteBack: new(true)}))
 	warned("esx", "disk good is write-back")
-	must(c.ChangeDisk(ctx, "good", api.DiskChange{Size: new(uint64(esxiMaxSize + 1<<20))}))
+	must(c.ChangeDisk(ctx, "good", api.DiskChange{Size: new(uint64(64<<40 + 1<<20))}))
 	warned("esx", "disk good, because it is larger than 64 TiB")
 
 	must(c.Hosts().Add(ctx, api.NewHost{Name: "win", System: api.Windows, Initiators: []string{"iqn.2026-11.host:win"}, Disks: []string{"big"}}))

@@ -11,7 +11,7 @@ func TestHostsOfNarrowToken(t *testing.T) {
 	a, ctx, must := loneService(t), t.Context(), succeeds(t)
 	must(a.api.CreateDisk(ctx, api.NewDisk{Name: "theirs", Size: 1 << 20, NoExport: true}))
 	for name, disks := range map[string][]string{"db1": nil, "ci.shared": {"theirs"}, "ci.own": nil} {
-		must(a.api.hosts.AddHost(ctx, api.NewHost{Name: name, System: api.Linux, Initiators: []string{"iqn.2026-11.host:" + name}, Disks: disks}))
+		must(a.api.AddHost(ctx, api.NewHost{Name: name, System: api.Linux, Initiators: []string{"iqn.2026-11.host:" + name}, Disks: disks}))
 	}
 	c := remoteClient(t, a, api.NewAccess{Name: "ci", Role: api.Operator, AccessLimits: api.AccessLimits{Prefix: "ci."}})
 	for _, host := range []string{"db1", "ci.shared"} { // the secret of the second also opens a foreign disk
@@ -23,7 +23,7 @@ func TestHostsOfNarrowToken(t *testing.T) {
 		t.Errorf("the disk for the token's own host is for %s: %v", d.HostsText(), err)
 	}
 	backupHost := []string{"iqn.2026-11.host:backup"}
-	must(a.api.CreateDisk(ctx, api.NewDisk{Name: "ci.saved", Size: 1 << 20, Target: a.defaultTarget("backup"), Initiators: backupHost}))
+	must(a.api.CreateDisk(ctx, api.NewDisk{Name: "ci.saved", Size: 1 << 20, Target: a.admit.DefaultTarget("backup"), Initiators: backupHost}))
 	if d, err := c.Disk(ctx, "ci.saved"); err != nil || d.HostsText() != "(hidden) (no CHAP)" {
 		t.Errorf("the disk in a foreign target is for %s: %v", d.HostsText(), err)
 	}

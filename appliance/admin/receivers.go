@@ -10,6 +10,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/apierr"
 	"petal/appliance/config"
+	"petal/appliance/internal/lists"
 	"petal/appliance/notify"
 	"petal/cluster"
 	"petal/cluster/meta/logins"
@@ -89,7 +90,7 @@ func (a receivers) SetMail(ctx context.Context, c api.MailChange) (api.NotifySet
 	var dropped []string
 	out, err := a.setDestination(ctx, notify.Mail, func(old storedSettings) (storedSettings, string, error) {
 		x, err := changedMail(old, c)
-		dropped = without(old.To, x.To)
+		dropped = lists.Without(old.To, x.To)
 		return x, "go to " + phrase.Some(x.To) + " through " + x.Server, err
 	})
 	if err == nil && len(dropped) > 0 {

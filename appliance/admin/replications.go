@@ -8,16 +8,16 @@ import (
 	"strings"
 	"time"
 
+	"petal/appliance/access"
 	"petal/appliance/api"
 	"petal/appliance/apierr"
 	"petal/appliance/health"
+	"petal/appliance/internal/lists"
 	"petal/appliance/transfer"
 	"petal/cluster"
-	"petal/cluster/grant"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
-	"petal/cluster/meta/exports"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/meta/plans"
 	"petal/cluster/phrase"
@@ -163,7 +163,7 @@ func (a replications) reportChange(ctx context.Context, before *meta.State, old,
 			losses = append(losses, fmt.Sprintf(format, args...))
 		}
 	}
-	addresses, replicas := without(old.To, x.To), without(old.Names, x.Names)
+	addresses, replicas := lists.Without(old.To, x.To), lists.Without(old.Names, x.Names)
 	add(len(addresses) > 0, "no longer sends to %s", phrase.Some(addresses))
 	add(len(replicas) > 0, "no longer updates %s", phrase.Named("replica", replicas))
 	add(old.Every > 0 && x.Every == 0, "no longer creates a snapshot every %s", phrase.Duration(old.Every))
@@ -243,7 +243,7 @@ func (a replications) Yield(ctx context.Context, y api.Yield) (out api.Switched,
 			return out, apierr.From(disks.RefuseReplica(d))
 		}
 		if !y.Force {
-			if _, err := a.checkDiskUnused(ctx, d, harmOfRemoval); err != nil {
+			if _, err := a.admit.CheckDiskUnused(ctx, d, access.HarmOfRemoval); err != nil {
 				return out, err
 			}
 		}
@@ -254,7 +254,7 @@ func (a replications) Yield(ctx context.Context, y api.Yield) (out api.Switched,
 	}
 	a.log.Info("disks have yielded", "disks", y.Disks, "snapshot", name)
 	for _, d := range all {
-		if err := a.dropDefaultTarget(ctx, d.Name); err != nil {
+		if err := a.admit.DropDefaultTarget(ctx, d.Name); err != nil {
 			return out, err
 		}
 	}
@@ -276,8 +276,8 @@ func (a replications) describeSwitch(ctx context.Context, disks []*disks.Disk, s
 // TakeOver turns replicas into ordinary disks atomically, and then exports them. If an earlier call has
 // already taken the disks over but did not export them, TakeOver only exports them.
 func (a replications) TakeOver(ctx context.Context, t api.Takeover) (out api.Switched, err error) {
-	request := exportRequest{host: t.Host, initiators: t.Initiators, open: t.Open, noExport: t.NoExport}
-	if err := cmp.Or(a.admit.check(ctx, &request), apierr.From(a.node.Sync(ctx))); err != nil {
+	request := access.Request{Host: t.Host, Initiators: t.Initiators, Open: t.Open, NoExport: t.NoExport}
+	if err := cmp.Or(a.admit.Check(ctx, &request), apierr.From(a.node.Sync(ctx))); err != nil {
 		return out, err
 	}
 	all, err := a.disksNamed(t.Disks)
@@ -291,7 +291,7 @@ func (a replications) TakeOver(ctx context.Context, t api.Takeover) (out api.Swi
 	for _, d := range all {
 		if !d.Replica && !again {
 			return out, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q is not a replica: hosts can already use it", d.Name),
-				Advice: adviceGive(d.Name)}
+				Advice: access.AdviceGive(d.Name)}
 		}
 		ids = append(ids, d.ID)
 	}
@@ -312,41 +312,11 @@ func (a replications) TakeOver(ctx context.Context, t api.Takeover) (out api.Swi
 		a.log.Info("disks taken over", "disks", t.Disks, "snapshot", latest[0].Name)
 	}
 	for _, d := range all { // the takeover has happened, so continue after an error
-		err = cmp.Or(err, a.receiver.DropParts(ctx, d.Name, ""), a.exportTakenOver(ctx, d, request))
+		a.warnOneCopy(ctx, d.Name)
+		err = cmp.Or(err, a.receiver.DropParts(ctx, d.Name, ""), a.admit.GiveTakenOver(ctx, d, request))
 	}
 	if err != nil {
 		return out, err
 	}
 	return a.describeSwitch(ctx, all, latest[0].Name)
-}
-
-// exportTakenOver exports a disk after a takeover. The disk is open to all hosts only if the request asks for that.
-func (a replications) exportTakenOver(ctx context.Context, d *disks.Disk, w exportRequest) error {
-	s := a.node.State()
-	g, _, err := a.node.Targets.GuardOf(s, d)
-	if err == nil && len(s.Guards(d.ID)) == 0 {
-		g = &grant.Rules{Closed: true}
-		err = a.node.Targets.StoreGuard(ctx, d.ID, g) // store the rules now, so that clones inherit them even if the disk stays unexported
-	}
-	if a.warnOneCopy(ctx, d.Name); err != nil || w.noExport {
-		return apierr.From(err)
-	}
-	// The target that hosts expect may exist, left over from a yield or prepared by an administrator. If its rules contradict
-	// those of the source, the target's rules apply, unless it is left over and may have a secret that was replaced since.
-	own := s.Target(targetName(a.defaultTarget(d.Name)))
-	if own != nil && w.host == "" && len(w.initiators) == 0 && (s.LeftOnlyBy(d.ID, own) || !s.RetiredLUNs(own.Name)) {
-		restricted := !own.OpenToAll(exports.LUN{})
-		if w.open || restricted || g.Restricts() {
-			w.target = own.Name
-		}
-		if !w.open && restricted && a.node.Targets.CheckGuarded(own.Name, g) != nil {
-			if own.NeedsCHAP() && s.RetiredLUNs(own.Name) {
-				return notExported(d.Name, &api.Error{Kind: api.Exists, Message: "its former target " + own.Name + " has other CHAP accounts than its source",
-					Advice: "delete that target with `petal target delete`, and repeat the takeover"})
-			}
-			w.open = true
-			api.Warn(ctx, fmt.Sprintf("disk %s has the access rules of the existing target %s, not those of its source", d.Name, own.Name))
-		}
-	}
-	return a.admit.give(ctx, w, d, g)
 }

@@ -152,9 +152,9 @@ func TestAccessToRestoredDisks(t *testing.T) {
 	r.must(r.api.ChangeHost(ctx, "b", api.HostChange{AddDisks: []string{"moved"}}))
 	r.must(r.api.ChangeDisk(ctx, "taken", api.DiskChange{Name: new("renamed")}))
 	r.start("late") // its target appears during the restore
-	r.must(r.api.CreateDisk(ctx, api.NewDisk{Name: "other", Size: 1 << 20, Target: r.defaultTarget("late")}))
-	r.must(r.api.CreateTarget(ctx, r.defaultTarget("open")))
-	r.must(r.api.SetACL(ctx, r.defaultTarget("open"), []string{"iqn.2026-11.host:other"}))
+	r.must(r.api.CreateDisk(ctx, api.NewDisk{Name: "other", Size: 1 << 20, Target: r.admit.DefaultTarget("late")}))
+	r.must(r.api.CreateTarget(ctx, r.admit.DefaultTarget("open")))
+	r.must(r.api.SetACL(ctx, r.admit.DefaultTarget("open"), []string{"iqn.2026-11.host:other"}))
 	if _, err := r.api.StartRestore(ctx, r.request("open")); !api.IsKind(err, api.Exists) {
 		t.Errorf("a restore to a target without CHAP: %v", err)
 	}
@@ -179,7 +179,7 @@ func TestNewDiskInTakenTarget(t *testing.T) {
 	testenv.PastLoss(t)
 	r, ctx := newRestoreRig(t), t.Context()
 	r.must(r.api.CreateDisk(ctx, api.NewDisk{Name: "other", Size: 1 << 20}))
-	r.must(r.api.CreateDisk(ctx, api.NewDisk{Name: "new", Size: 1 << 20, Target: r.defaultTarget("other")}))
+	r.must(r.api.CreateDisk(ctx, api.NewDisk{Name: "new", Size: 1 << 20, Target: r.admit.DefaultTarget("other")}))
 	_, err := r.api.ChangeHost(ctx, "a", api.HostChange{AddDisks: []string{"new"}, RequireCHAP: []string{"new"}, Force: true})
 	if given := r.node.State().LUNsOfHost("a"); len(given) > 0 || err == nil || !strings.Contains(err.Error(), "without CHAP") {
 		t.Errorf("the host has %v; the error is %v", given, err)

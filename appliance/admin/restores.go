@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"petal/appliance/access"
 	"petal/appliance/api"
 	"petal/appliance/apierr"
 	"petal/appliance/backup"
@@ -113,13 +114,13 @@ func (a restores) StartRestore(ctx context.Context, n api.NewRestore) (api.Backu
 		return api.BackupRestore{}, err
 	}
 	if n.Host != "" {
-		host, err := findHost(s, n.Host)
+		host, err := access.FindHost(s, n.Host)
 		if err != nil {
 			return api.BackupRestore{}, err
 		}
 		x.Host = host.Name
 	}
-	if err := a.admit.checkHost(ctx, x.Host); err != nil {
+	if err := a.admit.CheckHost(ctx, x.Host); err != nil {
 		return api.BackupRestore{}, err
 	}
 	x.Run, x.Recipient = a.node.NewID(), key.String()

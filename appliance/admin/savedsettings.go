@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"petal/appliance/access"
 	"petal/appliance/api"
 	"petal/appliance/export"
 	"petal/appliance/health"
@@ -58,7 +59,7 @@ func (a backups) savedDisk(s *meta.State, d *disks.Disk) (rebuild.Disk, error) {
 	}
 	rules, _, err := a.node.Targets.GuardOf(s, d)
 	if rules != nil {
-		out.Rules = &api.SavedGuard{Name: d.Name, SavedRules: savedRules(s, rules), Closed: rules.Closed}
+		out.Rules = &api.SavedGuard{Name: d.Name, SavedRules: access.SavedRules(s, rules), Closed: rules.Closed}
 	}
 	return out, err
 }
@@ -72,7 +73,7 @@ func (a backups) saveAccess(s *meta.State, out *rebuild.Settings) error {
 		if err != nil {
 			return err
 		}
-		out.Targets = append(out.Targets, api.SavedTarget{Name: t.Name, SavedRules: savedRules(s, rules), LUNs: savedLUNs(s, t), WithDisk: t.WithDisk})
+		out.Targets = append(out.Targets, api.SavedTarget{Name: t.Name, SavedRules: access.SavedRules(s, rules), LUNs: savedLUNs(s, t), WithDisk: t.WithDisk})
 	}
 	account, err := a.node.Targets.DecryptCHAP("", s.Discovery())
 	if s.Discovery().Enabled() {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"petal/appliance/api"
+	"petal/appliance/internal/lists"
 	"petal/appliance/rebuild"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/exports"
@@ -41,7 +42,7 @@ func TestEverySettingIsSaved(t *testing.T) {
 			fields = append(fields, f.Name)
 		}
 		listed := strings.Fields(x.saved + " " + x.leftOut)
-		if more, gone := without(fields, listed), without(listed, fields); len(more)+len(gone) > 0 {
+		if more, gone := lists.Without(fields, listed), lists.Without(listed, fields); len(more)+len(gone) > 0 {
 			t.Errorf("%T has the new fields %v, and no longer %v: save a new setting in savedsettings.go and restore it in package rebuild, "+
 				"or list it here as left out", x.record, more, gone)
 		}

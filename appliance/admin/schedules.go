@@ -14,6 +14,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/apierr"
 	"petal/appliance/health"
+	"petal/appliance/internal/lists"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
@@ -151,7 +152,7 @@ func (a schedules) reportChange(ctx context.Context, before, after *meta.State, 
 	old, x, pending := before.NamedSchedule(name), after.NamedSchedule(name), after.PendingScheduleOf(name)
 	var losses []string
 	if old != nil && x != nil {
-		if gone := without(old.Disks, x.Disks); len(gone) > 0 {
+		if gone := lists.Without(old.Disks, x.Disks); len(gone) > 0 {
 			losses = append(losses, "no longer includes "+phrase.Named("disk", health.DiskNames(before, gone)))
 		}
 		if x.Every > old.Every {

@@ -6,8 +6,10 @@ import (
 	"strings"
 	"sync"
 
+	"petal/appliance/access"
 	"petal/appliance/api"
 	"petal/appliance/api/server"
+	"petal/appliance/internal/lists"
 	"petal/cluster/meta"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/exports"
@@ -34,7 +36,7 @@ func (a tokens) Scope(who api.Caller) server.Scope {
 		}
 		return s.LUNsOfHost(who.Host)
 	})
-	return scope{s, who, targetName(a.defaultTarget(who.Prefix)), hostLUNs}
+	return scope{s, who, access.Name(a.admit.DefaultTarget(who.Prefix)), hostLUNs}
 }
 
 func (scope) IsPart(disk string) bool { return disks.IsPart(disk) }
@@ -52,19 +54,19 @@ func (x scope) Includes(kind server.Kind, name string) bool {
 		return x.hasPrefix(name)
 	case server.Exports:
 		d := x.s.Disk(name)
-		return x.hasPrefix(name) && (d == nil || every(exportingTargets(x.s, d.ID), x.ownsTarget))
+		return x.hasPrefix(name) && (d == nil || lists.Every(access.TargetsOf(x.s, d.ID), x.ownsTarget))
 	case server.Replication:
 		d := x.s.Disk(name)
-		return x.hasPrefix(name) && (d == nil || x.s.Replication(d.ID) == nil || every(x.s.Replication(d.ID).Disks, x.ownsDisk))
+		return x.hasPrefix(name) && (d == nil || x.s.Replication(d.ID) == nil || lists.Every(x.s.Replication(d.ID).Disks, x.ownsDisk))
 	case server.Target:
-		return x.ownsTarget(targetName(name))
+		return x.ownsTarget(access.Name(name))
 	case server.Schedule:
-		return x.hasPrefix(name) && every(x.s.Schedules(), func(y *plans.Schedule) bool { return y.Name != name || every(y.Disks, x.ownsDisk) })
+		return x.hasPrefix(name) && lists.Every(x.s.Schedules(), func(y *plans.Schedule) bool { return y.Name != name || lists.Every(y.Disks, x.ownsDisk) })
 	case server.Group:
-		name = targetName(name)
-		return x.hasPrefix(name) && every(x.s.TargetsNaming(name), func(t *exports.Target) bool { return x.ownsTarget(t.Name) })
+		name = access.Name(name)
+		return x.hasPrefix(name) && lists.Every(x.s.TargetsNaming(name), func(t *exports.Target) bool { return x.ownsTarget(t.Name) })
 	case server.Host:
-		return !exports.IsGroupName(targetName(name)) || x.hasPrefix(targetName(name))
+		return !exports.IsGroupName(access.Name(name)) || x.hasPrefix(access.Name(name))
 	}
 	return false
 }
@@ -76,13 +78,13 @@ func (x scope) hostIncludes(kind server.Kind, name string) bool {
 		d := x.s.Disk(name)
 		return d != nil && slices.ContainsFunc(x.hostLUNs(), func(l exports.HostLUN) bool { return l.Disk == d.ID })
 	case server.Target:
-		t := x.s.Target(targetName(name))
+		t := x.s.Target(access.Name(name))
 		if t == nil {
 			return x.who.Role == api.Creator // a new disk needs a new target
 		}
 		return slices.ContainsFunc(x.hostLUNs(), func(l exports.HostLUN) bool { return l.Target.Name == t.Name })
 	case server.Group:
-		return targetName(name) == x.who.Host && (x.s.HostNamed(x.who.Host) != nil || !isGroup(x.s, x.who.Host))
+		return access.Name(name) == x.who.Host && (x.s.HostNamed(x.who.Host) != nil || !isGroup(x.s, x.who.Host))
 	case server.Host:
 		return x.hostIncludes(server.Group, x.who.Host) && (name == x.who.Host || slices.Contains(x.s.Initiators(x.who.Host), name))
 	}
@@ -113,11 +115,7 @@ func (x scope) ownsDisk(id meta.ID) bool { return x.Includes(server.Disk, x.s.Di
 
 func (x scope) ownsTarget(name string) bool {
 	t := x.s.Target(name)
-	return strings.HasPrefix(name, x.targets) && (t == nil || every(t.LUNs, func(l exports.LUN) bool { return x.ownsDisk(l.Disk) }))
-}
-
-func every[T any](list []T, ok func(T) bool) bool {
-	return !slices.ContainsFunc(list, func(v T) bool { return !ok(v) })
+	return strings.HasPrefix(name, x.targets) && (t == nil || lists.Every(t.LUNs, func(l exports.LUN) bool { return x.ownsDisk(l.Disk) }))
 }
 
 // Neighbours returns the foreign disks that share data with the token's disks, are copied from or to them, or are
@@ -141,7 +139,7 @@ func (x scope) Neighbours() (names []string) {
 		if to := x.s.CopyOf(d.ID); to != nil {
 			related[to.ID] = true
 		}
-		names = append(names, slices.DeleteFunc(exportingTargets(x.s, d.ID), x.mayName)...)
+		names = append(names, slices.DeleteFunc(access.TargetsOf(x.s, d.ID), x.mayName)...)
 	}
 	for _, r := range x.s.Replications() {
 		if slices.ContainsFunc(r.Disks, x.ownsDisk) {

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"time"
 
+	"petal/appliance/access"
 	"petal/appliance/api"
 	"petal/appliance/api/server"
 	"petal/appliance/apierr"
@@ -18,10 +19,7 @@ import (
 	"petal/appliance/telemetry"
 	"petal/appliance/transfer"
 	"petal/cluster"
-	"petal/cluster/meta"
-	"petal/cluster/phrase"
 	"petal/cluster/query"
-	"petal/placement"
 	"petal/target"
 )
 
@@ -56,14 +54,13 @@ type Process struct {
 // Service implements all operations of the API. Each embedded type has the operations for one kind of object.
 // It is safe for concurrent use.
 type Service struct {
+	*access.Service
 	audit
 	backups
 	*checkups
 	classes
 	controlService
 	diskService
-	groups
-	hosts
 	links
 	locks
 	moves
@@ -75,10 +72,8 @@ type Service struct {
 	schedules
 	scrubs
 	sessions
-	shares
 	snapshots
 	status
-	targets
 	tokens
 	transfers
 	trash
@@ -118,20 +113,23 @@ var _ interface {
 func New(c Config) *Service {
 	k := &core{node: c.Node, exports: c.Exports, server: c.Exports.Server(), monitor: c.Monitor,
 		log: c.Log, auditLog: logging.Audit(c.Log), process: c.Process, conf: c.Process.Config()}
-	k.admit = admission{k}
+	hosts, admit := access.New(access.Config{Node: c.Node, Exports: c.Exports, Monitor: c.Monitor, Steps: access.Steps{
+		IQNBase: func() string { return c.Process.Config().ISCSI.IQNBase },
+		Publish: k.publish, Commit: k.commit, RecordWarning: k.recordWarning, ReportDropped: k.reportDropped,
+		Scope: tokens{k}.Scope, DiskNamed: diskService{k}.diskNamed, ReplicateNow: replications{k}.ReplicateNow}})
+	k.admit = admit
 	k.watch = &driveWatch{core: k, drives: drive.NewMonitor(drive.ReportFile)}
 	k.notifier = notify.New(notifiedNode{status{k}}, func() time.Duration { return c.Node.Times().Longest().Lease }, c.Log)
-	k.api = &Service{audit{k}, backups{k}, &checkups{core: k}, classes{k}, controlService{k}, diskService{k}, groups{k}, hosts{k},
+	k.api = &Service{hosts, audit{k}, backups{k}, &checkups{core: k}, classes{k}, controlService{k}, diskService{k},
 		links{k}, locks{k}, moves{k}, nodes{k},
-		parity{k}, policies{k}, receivers{k}, replications{k}, schedules{k}, scrubs{k}, sessions{k, c.Monitor, c.Monitor}, shares{k}, snapshots{k},
-		status{k}, targets{k}, tokens{k}, transfers{k}, trash{k}, users{k}, k.notifier, restores{}}
+		parity{k}, policies{k}, receivers{k}, replications{k}, schedules{k}, scrubs{k}, sessions{k, c.Monitor, c.Monitor}, snapshots{k},
+		status{k}, tokens{k}, transfers{k}, trash{k}, users{k}, k.notifier, restores{}}
 	k.api.restores = newRestores(k)
 	k.receiver = &transfer.Receiver{Node: c.Node, Log: c.Log, Publish: k.publish, Cut: k.cutDisks, RollBack: k.rollBack,
-		WithSnapshot: k.withSnapshot, Layout: k.layout, Home: resolveHome, DeleteDisk: k.api.DeleteDisk, CheckUnused: k.checkMayRollBack,
+		WithSnapshot: k.withSnapshot, Layout: k.layout, Home: resolveHome, DeleteDisk: k.api.DeleteDisk, CheckUnused: k.admit.CheckMayRollBack,
 		CheckRoom: k.checkRoom, NoteFilled: k.noteFilled}
 	query.DriveSpeeds.Answer(c.Node.Queries(), k.watch.answerSpeeds)
 	query.Jobs.Answer(c.Node.Queries(), status{k}.answerJobs)
-	query.Attempts.Answer(c.Node.Queries(), hosts{k}.answerAttempts)
 	query.Conditions.Answer(c.Node.Queries(), status{k}.answerConditions)
 	query.Checkup.Handle(c.Node.Queries(), k.api.checkups.answer)
 	transfer.AnswerDirectory(c.Node)
@@ -147,7 +145,7 @@ type core struct {
 	monitor  *telemetry.Monitor
 	notifier *notify.Notifier
 	watch    *driveWatch
-	admit    admission
+	admit    access.Admission
 	receiver *transfer.Receiver
 	overruns overruns
 	log      *slog.Logger
@@ -172,7 +170,7 @@ func (a *core) publish(ctx context.Context, err error) error {
 	if err != nil {
 		return apierr.From(err)
 	}
-	if who := nodeList(s, silent); who != "" {
+	if who := access.NodeList(s, silent); who != "" {
 		api.Warn(ctx, fmt.Sprintf("the change is made, but %s did not confirm it in time, so logins there may be delayed; see `petal node list`", who))
 	}
 	return nil
@@ -184,14 +182,6 @@ func (a *core) commit(ctx context.Context, err error, message string, attrs ...a
 		a.log.Info(message, attrs...)
 	}
 	return err
-}
-
-func nodeList(s *meta.State, ids []placement.NodeID) string {
-	var names []string
-	for _, id := range ids {
-		names = append(names, s.NameOf(id))
-	}
-	return phrase.And(names)
 }
 
 func (a *core) hasQuorum() bool { return a.node.RaftStatus().Quorum }

@@ -223,7 +223,7 @@ func (a snapshots) RollBack(ctx context.Context, disk string, r api.Rollback) (a
 		return api.Disk{}, apierr.From(err)
 	}
 	if !r.Force {
-		if err := a.checkMayRollBack(ctx, d); err != nil {
+		if err := a.admit.CheckMayRollBack(ctx, d); err != nil {
 			return api.Disk{}, err
 		}
 	}

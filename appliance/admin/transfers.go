@@ -3,13 +3,10 @@ package admin
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"io"
-	"maps"
 	"reflect"
-	"slices"
-	"strconv"
 
+	"petal/appliance/access"
 	"petal/appliance/api"
 	"petal/appliance/api/server"
 	"petal/appliance/apierr"
@@ -20,7 +17,6 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
-	"petal/cluster/meta/exports"
 	"petal/cluster/meta/metapb"
 )
 
@@ -78,9 +74,9 @@ func (a transfers) Receive(ctx context.Context, name string, ask api.Receive, fr
 	if err != nil {
 		return api.Disk{}, err
 	}
-	request, err := requestedExport(ask)
+	request, err := access.RequestOfReceive(ask)
 	if err == nil {
-		err = a.admit.check(ctx, &request, &disks.Disk{Name: name, Size: s.Header.Size, BlockSize: s.Header.BlockSize})
+		err = a.admit.Check(ctx, &request, &disks.Disk{Name: name, Size: s.Header.Size, BlockSize: s.Header.BlockSize})
 	}
 	if err != nil {
 		return api.Disk{}, err
@@ -100,7 +96,7 @@ func (a transfers) Receive(ctx context.Context, name string, ask api.Receive, fr
 	if ask.ID != "" && who.Narrow() { // the ID decides which disk hosts take it for
 		return api.Disk{}, server.NeedsWideToken("choosing the ID of a disk", who)
 	}
-	g, err := guardOfStream(a.node, s.Header, a.mayUseDisk(ctx, s.Header.Disk))
+	g, err := access.RulesOfStream(a.node, s.Header, a.mayUseDisk(ctx, s.Header.Disk))
 	if err != nil {
 		return api.Disk{}, err
 	}
@@ -109,7 +105,7 @@ func (a transfers) Receive(ctx context.Context, name string, ask api.Receive, fr
 	}
 	exported := s.Header.Since == "" && ask.Export || ask.Host != ""
 	if exported && a.node.State().Disk(name) == nil {
-		if _, err := a.admit.place(request, name, nil, g); err != nil {
+		if err := a.admit.CheckPlace(request, name, g); err != nil {
 			return api.Disk{}, err
 		}
 	}
@@ -118,7 +114,7 @@ func (a transfers) Receive(ctx context.Context, name string, ask api.Receive, fr
 		return api.Disk{}, err
 	}
 	ctx = meta.BindNames(ctx, d)
-	if err := storeGuard(ctx, a.node, name, g); err != nil {
+	if err := access.StoreRules(ctx, a.node, name, g); err != nil {
 		return api.Disk{}, err
 	}
 	if s.Header.Since == "" {
@@ -126,7 +122,7 @@ func (a transfers) Receive(ctx context.Context, name string, ask api.Receive, fr
 		warnUncached(ctx, a.node.State(), d.ID)
 	}
 	if exported {
-		if err := a.admit.give(ctx, request, d, a.storedGuard(name)); err != nil {
+		if err := a.admit.Give(ctx, request, d, a.admit.StoredGuard(name)); err != nil {
 			return api.Disk{}, err
 		}
 	}
@@ -149,118 +145,15 @@ func (a transfers) receiveFromSender(ctx context.Context, name, sender string, a
 	ctx = context.WithoutCancel(ctx) // the sender must not be able to skip the record of the arrival
 	next := g
 	if token, _ := a.node.State().AccessNamed(sender); !token.FollowRules && g != nil {
-		next = cmp.Or(a.storedGuard(name), &grant.Rules{}).Renewed(g)
+		next = cmp.Or(a.admit.StoredGuard(name), &grant.Rules{}).Renewed(g)
 	}
-	if err := storeGuard(ctx, a.node, name, next); err != nil {
+	if err := access.StoreRules(ctx, a.node, name, next); err != nil {
 		return api.Disk{}, err
 	}
 	err = a.node.Submit(ctx, &metapb.NoteArrival{Disk: name, Snapshot: s.Header.Snapshot, Sender: sender,
-		Keep: uint32(cmp.Or(ask.Keep, disks.MaxKeep)), OtherRules: withOtherGuard(a.node, name, g) != nil})
+		Keep: uint32(cmp.Or(ask.Keep, disks.MaxKeep)), OtherRules: access.WithOtherRules(a.node, name, g) != nil})
 	if err != nil {
 		return api.Disk{}, apierr.From(err)
 	}
 	return a.api.diskNow(ctx, d)
-}
-
-// requestedExport returns the export that a request to receive a disk asks for.
-func requestedExport(ask api.Receive) (exportRequest, error) {
-	w := exportRequest{host: ask.Host, target: ask.Target, initiators: ask.Initiators, open: ask.Open, noExport: ask.Replica && ask.Host != ""}
-	if ask.LUN != "" {
-		n, err := strconv.ParseUint(ask.LUN, 10, 8)
-		if err != nil {
-			return w, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("LUN %q: invalid", ask.LUN), Advice: "use 0 to 255"}
-		}
-		w.lun = new(uint16(n))
-	}
-	return w, nil
-}
-
-// storedGuard returns the stored access rules of a disk, or nil if it has none.
-func (a transfers) storedGuard(disk string) *grant.Rules {
-	s := a.node.State()
-	d := s.Disk(disk)
-	if d == nil || len(s.Guards(d.ID)) == 0 {
-		return nil
-	}
-	g, _, err := a.node.Targets.GuardOf(s, d)
-	// The secrets in the rules are unreadable. Return rules that admit nobody instead of failing, because a
-	// request with --allow or --open does not need the secrets.
-	if err != nil {
-		return &grant.Rules{Closed: true}
-	}
-	return g
-}
-
-// guardOfStream returns the access rules for the disk that a stream creates, or nil. If the stream was made
-// from a snapshot in this cluster, the result is the rules of that snapshot's disk, including its CHAP
-// accounts, provided that mayUseSource is true.
-func guardOfStream(node *cluster.Node, h stream.Header, mayUseSource bool) (*grant.Rules, error) {
-	x, s := h.Access, node.State()
-	if d := s.Disk(h.Disk); d != nil && mayUseSource {
-		if snap := s.Snapshot(d.ID, h.Snapshot); snap != nil && meta.UUID(snap.AsDisk().ID) == h.ID && !d.Replica {
-			if g, _, err := node.Targets.GuardOf(s, d); g != nil && err == nil {
-				return g, nil
-			}
-		}
-	}
-	if x == nil {
-		return nil, nil
-	}
-	if !validAccess(x) {
-		return nil, &api.Error{Kind: api.Invalid, Message: "the stream has invalid access rules", Advice: "create the stream again with `petal snapshot send`"}
-	}
-	return x, nil
-}
-
-// validAccess reports whether the access rules in a stream are valid. It makes the same checks as the
-// commands that set such rules for a target.
-func validAccess(x *grant.Rules) bool {
-	if len(x.Initiators) > exports.MaxACL || len(x.Accounts) > exports.MaxUsers+1 || len(x.Subnets) > exports.MaxSubnets || len(x.Replaced) > grant.MaxReplaced {
-		return false
-	}
-	for _, names := range [][]string{x.Initiators, slices.DeleteFunc(slices.Collect(maps.Keys(x.Accounts)), func(who string) bool { return who == "" })} {
-		if normal, err := accessList(names); err != nil || !slices.Equal(normal, names) || slices.ContainsFunc(names, exports.IsGroupName) {
-			return false
-		}
-	}
-	for _, account := range x.Accounts {
-		if account.User == "" || checkAccount(api.CHAPAccount(account)) != nil {
-			return false
-		}
-	}
-	for _, p := range x.Subnets {
-		if _, err := parseSubnet(p.String()); err != nil {
-			return false
-		}
-	}
-	return true
-}
-
-// storeGuard updates the access rules of an unexported disk that has received a stream. If the stream has no
-// rules, the disk keeps its old ones, so that it never becomes less restricted than its source once was.
-func storeGuard(ctx context.Context, node *cluster.Node, disk string, g *grant.Rules) error {
-	d := withOtherGuard(node, disk, g)
-	if d == nil {
-		return nil
-	}
-	if err := node.Targets.StoreGuard(ctx, d.ID, g); err != nil {
-		return apierr.From(fmt.Errorf("cannot store the access rules of disk %q: %w", disk, err))
-	}
-	return nil
-}
-
-// withOtherGuard returns the named disk if it is unexported and its access rules differ from g. It returns nil
-// otherwise, and if g is nil.
-func withOtherGuard(node *cluster.Node, disk string, g *grant.Rules) *disks.Disk {
-	s := node.State()
-	d := s.Disk(disk)
-	if g == nil || d == nil || len(s.Exports(d.ID)) > 0 {
-		return nil
-	}
-	// Equivalent rules do not differ. If the disk was once an ordinary disk of this cluster, its old rules may name
-	// groups and portals. A stream cannot express those, so storing its rules would lose them.
-	if old, _, err := node.Targets.GuardOf(s, d); err == nil && len(s.Guards(d.ID)) > 0 && (old.Equal(g) || cluster.Portable(s, old).Equal(g)) {
-		return nil
-	}
-	return d
 }

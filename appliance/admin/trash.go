@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"petal/appliance/access"
 	"petal/appliance/api"
 	"petal/appliance/api/server"
 	"petal/appliance/apierr"
@@ -98,7 +99,7 @@ func (a trash) RestoreTrash(ctx context.Context, entry string, r api.Restore) (a
 		return api.Restored{}, &api.Error{Kind: api.Invalid, Advice: "add --as NEW to restore it as a separate disk",
 			Message: fmt.Sprintf("%s would become a snapshot of disk %s, which a host cannot get", d.Name, out.Disk)}
 	}
-	if err := a.admit.check(ctx, &exportRequest{host: r.Host, noExport: r.NoExport}, d); err != nil {
+	if err := a.admit.Check(ctx, &access.Request{Host: r.Host, NoExport: r.NoExport}, d); err != nil {
 		return api.Restored{}, err
 	}
 	cmd := &metapb.RestoreTrash{Entry: uint64(d.Trash.Number), Name: out.Disk, Snapshot: out.Snapshot}
@@ -119,9 +120,9 @@ func (a trash) RestoreTrash(ctx context.Context, entry string, r api.Restore) (a
 	}
 	restored := &disks.Disk{ID: d.ID, Name: out.Disk}
 	if r.Host == "" && !r.NoExport {
-		err = a.admit.giveBack(ctx, s, restored)
+		err = a.admit.GiveBack(ctx, s, restored)
 	} else {
-		err = a.admit.giveToHost(ctx, r.Host, restored)
+		err = a.admit.GiveToHost(ctx, r.Host, restored)
 	}
 	for _, x := range a.node.State().Exports(d.ID) {
 		out.Exports = append(out.Exports, api.Export(x))

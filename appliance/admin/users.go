@@ -8,9 +8,11 @@ import (
 	"slices"
 	"strings"
 
+	"petal/appliance/access"
 	"petal/appliance/api"
 	"petal/appliance/api/server"
 	"petal/appliance/apierr"
+	"petal/appliance/internal/lists"
 	"petal/appliance/people"
 	"petal/cluster"
 	"petal/cluster/meta"
@@ -189,8 +191,8 @@ func (a users) SetOIDCProvider(ctx context.Context, c api.OIDCChange) (api.OIDCP
 	if err != nil {
 		return api.OIDCProvider{}, err
 	}
-	if dropped := without(old.Groups(), x.Groups()); len(dropped) > 0 {
-		api.Warn(ctx, "these groups no longer have a role: "+someNames(dropped))
+	if dropped := lists.Without(old.Groups(), x.Groups()); len(dropped) > 0 {
+		api.Warn(ctx, "these groups no longer have a role: "+access.SomeNames(dropped))
 	}
 	return a.OIDCProvider(ctx)
 }

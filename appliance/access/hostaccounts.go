@@ -1,4 +1,4 @@
-package admin
+package access
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/api/server"
 	"petal/appliance/apierr"
+	"petal/appliance/internal/lists"
 	"petal/cluster/grant"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
@@ -17,24 +18,24 @@ import (
 	"petal/cluster/phrase"
 )
 
-// admission gives the targets of a disk the protection that the disk or its hosts have.
+// Admission gives the targets of a disk the protection that the disk or its hosts have.
 //
 // A host that gets a disk by any command also gets its CHAP account at the disk's target. A new target is created with
 // the accounts (protectHosts). An existing one gets them before the change that admits the host (admitHosts), so an
 // interruption never leaves the disk without them. As with `petal host add`, a target gets no account that would lock
 // out other initiators; warnWithoutCHAP reports that case.
-type admission struct{ *core }
+type Admission struct{ *core }
 
 // visibleHosts returns the hosts that the caller may name.
-func (a admission) visibleHosts(ctx context.Context, s *meta.State) []*exports.InitiatorGroup {
+func (a Admission) visibleHosts(ctx context.Context, s *meta.State) []*exports.InitiatorGroup {
 	who := server.CallerOf(ctx)
 	return slices.DeleteFunc(s.InitiatorGroups(), func(g *exports.InitiatorGroup) bool {
-		return g.System == "" || who.Narrow() && !a.api.Scope(who).Includes(server.Host, g.Name)
+		return g.System == "" || who.Narrow() && !a.Scope(who).Includes(server.Host, g.Name)
 	})
 }
 
 // asHosts replaces initiators in a list with the name of their host, if the list has all initiators of that host.
-func (a admission) asHosts(ctx context.Context, s *meta.State, names []string) []string {
+func (a Admission) asHosts(ctx context.Context, s *meta.State, names []string) []string {
 	for _, h := range a.visibleHosts(ctx, s) {
 		if len(h.Initiators) > 0 && containsAll(names, h.Initiators) {
 			names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return name == h.Name || slices.Contains(h.Initiators, name) })
@@ -45,17 +46,17 @@ func (a admission) asHosts(ctx context.Context, s *meta.State, names []string) [
 }
 
 func containsAll(list, names []string) bool {
-	return every(names, func(name string) bool { return slices.Contains(list, name) })
+	return lists.Every(names, func(name string) bool { return slices.Contains(list, name) })
 }
 
 // covered reports whether the accounts of the given hosts would let all initiators and groups of a list log in.
 func covered(s *meta.State, names, hosts []string) bool {
 	members := s.Initiators(hosts...)
-	return every(names, func(name string) bool { return slices.Contains(hosts, name) || slices.Contains(members, name) })
+	return lists.Every(names, func(name string) bool { return slices.Contains(hosts, name) || slices.Contains(members, name) })
 }
 
 // hostAccounts returns the accounts of some hosts.
-func (a admission) hostAccounts(ctx context.Context, hosts []string) (_ map[string]grant.Account, err error) {
+func (a Admission) hostAccounts(ctx context.Context, hosts []string) (_ map[string]grant.Account, err error) {
 	accounts := map[string]grant.Account{}
 	for _, host := range hosts {
 		if accounts[host], err = a.node.Targets.HostAccount(ctx, host); err != nil {
@@ -65,10 +66,10 @@ func (a admission) hostAccounts(ctx context.Context, hosts []string) (_ map[stri
 	return accounts, nil
 }
 
-// keepSecrets precedes the deletion of a disk. A host that petal 0.4 has added has its secret only at its targets, and would lose it with the last.
-func (a admission) keepSecrets(ctx context.Context, d *disks.Disk) error {
+// KeepSecrets precedes the deletion of a disk. A host that petal 0.4 has added has its secret only at its targets, and would lose it with the last.
+func (a Admission) KeepSecrets(ctx context.Context, d *disks.Disk) error {
 	s := a.node.State()
-	for _, target := range exportingTargets(s, d.ID) {
+	for _, target := range TargetsOf(s, d.ID) {
 		for _, u := range s.Target(target).Users {
 			if h := s.HostNamed(u.Who); h != nil && len(h.Secret.Encrypted) == 0 {
 				if _, err := a.node.Targets.HostAccount(ctx, h.Name); err != nil {
@@ -83,7 +84,7 @@ func (a admission) keepSecrets(ctx context.Context, d *disks.Disk) error {
 // protectHosts returns the rules for exporting a disk through a target. g holds the rules that the disk inherits. If g is
 // nil, the disk is for the given initiators, and the result is nil unless they are hosts. If the target exists,
 // protectHosts adds the hosts' accounts to it instead.
-func (a admission) protectHosts(ctx context.Context, target string, initiators []string, g *grant.Rules) (*grant.Rules, error) {
+func (a Admission) protectHosts(ctx context.Context, target string, initiators []string, g *grant.Rules) (*grant.Rules, error) {
 	s, rules := a.node.State(), grant.Rules{Initiators: initiators}
 	if g != nil {
 		rules = *g
@@ -115,7 +116,7 @@ func noteAccounts(ctx context.Context, target string, hosts []string) {
 }
 
 // admitHostsToLUN is admitHosts for a LUN that is about to be added to a target, or to get another mask.
-func (a admission) admitHostsToLUN(ctx context.Context, t *exports.Target, l exports.LUN) error {
+func (a Admission) admitHostsToLUN(ctx context.Context, t *exports.Target, l exports.LUN) error {
 	others := slices.DeleteFunc(slices.Clone(t.LUNs), func(x exports.LUN) bool { return x.Disk == l.Disk })
 	next := *t
 	next.LUNs = append(slices.Clone(others), l)
@@ -124,7 +125,7 @@ func (a admission) admitHostsToLUN(ctx context.Context, t *exports.Target, l exp
 
 // admitHosts adds the accounts of the hosts that will get a disk when the target t changes to next. The argument
 // "others" lists the LUNs that the change is not about. An account must not change who can use them, or how.
-func (a admission) admitHosts(ctx context.Context, t, next *exports.Target, others []exports.LUN) error {
+func (a Admission) admitHosts(ctx context.Context, t, next *exports.Target, others []exports.LUN) error {
 	s := a.node.State()
 	hosts := slices.DeleteFunc(s.NewHosts(next, t), func(host string) bool { return s.Reaches(next, host, others) })
 	if len(hosts) == 0 || !t.NeedsCHAP() && (len(others) > 0 || !covered(s, next.Named(), hosts)) {
@@ -139,7 +140,7 @@ func (a admission) admitHosts(ctx context.Context, t, next *exports.Target, othe
 }
 
 // addAccounts sets accounts of a target, by owner. The key "" stands for the target's own account.
-func (a admission) addAccounts(ctx context.Context, t *exports.Target, accounts map[string]grant.Account) (err error) {
+func (a Admission) addAccounts(ctx context.Context, t *exports.Target, accounts map[string]grant.Account) (err error) {
 	for _, who := range slices.Sorted(maps.Keys(accounts)) {
 		if who == "" {
 			err = a.node.Targets.SetCHAP(ctx, t.Name, accounts[who])
@@ -157,13 +158,13 @@ func (a admission) addAccounts(ctx context.Context, t *exports.Target, accounts 
 // warnWithoutCHAP reports the hosts that the rules of a target admit to a disk, but that have no account of their own
 // there. If the argument disk is not empty, it checks only that disk. The event includes hosts that the caller may not name.
 // Every request that gives a disk to a host ends here, so it also calls warnUnusable.
-func (a admission) warnWithoutCHAP(ctx context.Context, target, disk string) {
+func (a Admission) warnWithoutCHAP(ctx context.Context, target, disk string) {
 	s := a.node.State()
 	t := s.Target(target)
 	if t == nil {
 		return
 	}
-	a.warnUnusable(ctx, target, disk)
+	a.WarnUnusable(ctx, target, disk)
 	var hosts []string
 	visible := a.visibleHosts(ctx, s)
 	for _, h := range s.InitiatorGroups() {
@@ -194,14 +195,14 @@ func (a admission) warnWithoutCHAP(ctx context.Context, target, disk string) {
 		}
 	}
 	if len(hosts) > 0 {
-		a.recordWarning(ctx, "target.host-without-chap", change.AboutName("target", target),
+		a.RecordWarning(ctx, "target.host-without-chap", change.AboutName("target", target),
 			fmt.Sprintf("target %s has disks for %s, but no CHAP account; see `petal host show %s`", target, phrase.Named("host", hosts), hosts[0]))
 	}
 }
 
 // warnAboutLogins reports the initiators that are logged in to a target, and whose accounts have changed since it had
 // the settings old. Their sessions continue, so they would otherwise notice only when they have to log in again.
-func (a admission) warnAboutLogins(ctx context.Context, old *exports.Target) {
+func (a Admission) warnAboutLogins(ctx context.Context, old *exports.Target) {
 	s := a.node.State()
 	t := s.Target(old.Name)
 	if t == nil || !t.NeedsCHAP() {
@@ -222,7 +223,7 @@ func (a admission) warnAboutLogins(ctx context.Context, old *exports.Target) {
 	slices.Sort(names)
 	names = slices.DeleteFunc(slices.Compact(names), func(name string) bool {
 		was, is := accounts(old, name), accounts(t, name)
-		return len(was) > 0 && every(was, func(x grant.Account) bool { // a host that does not verify the target can still log in
+		return len(was) > 0 && lists.Every(was, func(x grant.Account) bool { // a host that does not verify the target can still log in
 			return slices.Contains(is, x) || x.MutualUser == "" && slices.ContainsFunc(is, func(y grant.Account) bool {
 				return y.User == x.User && y.Secret == x.Secret
 			})
@@ -231,7 +232,7 @@ func (a admission) warnAboutLogins(ctx context.Context, old *exports.Target) {
 	if len(names) > 0 {
 		api.Warn(ctx, fmt.Sprintf("%s %s logged in to %s without the CHAP account that it now needs; the next login will fail, "+
 			"also after a lost connection or the restart of a node: give the account to the host now, and log it in again",
-			someNames(names), phrase.Pick(len(names), "is", "are"), t.Name))
+			SomeNames(names), phrase.Pick(len(names), "is", "are"), t.Name))
 	} else if err != nil || len(in.Silent) > 0 {
 		api.Warn(ctx, fmt.Sprintf("not all nodes have listed their sessions; "+
 			"a host that is logged in to %s needs the present account at its next login", t.Name))

@@ -1,4 +1,4 @@
-package admin
+package access
 
 import (
 	"context"
@@ -23,8 +23,8 @@ import (
 // hosts adds, changes and removes hosts. Each change is one command of the cluster state; see State.HostNamed.
 type hosts struct{ *core }
 
-func findHost(s *meta.State, name string) (*exports.InitiatorGroup, error) {
-	if h := s.HostNamed(targetName(name)); h != nil {
+func FindHost(s *meta.State, name string) (*exports.InitiatorGroup, error) {
+	if h := s.HostNamed(Name(name)); h != nil {
 		return h, nil
 	}
 	return nil, &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("host %q: not found", name), Advice: "see `petal host list`; `petal host add` adds a host"}
@@ -32,7 +32,7 @@ func findHost(s *meta.State, name string) (*exports.InitiatorGroup, error) {
 
 func (a hosts) AddHost(ctx context.Context, h api.NewHost) (api.Host, error) {
 	c := api.HostChange{System: h.System, AddInitiators: h.Initiators, AddDisks: h.Disks, Shared: h.Shared, Force: h.Force}
-	if err := a.change(ctx, &metapb.ChangeHost{Name: targetName(h.Name), Create: true}, c); err != nil {
+	if err := a.change(ctx, &metapb.ChangeHost{Name: Name(h.Name), Create: true}, c); err != nil {
 		return api.Host{}, err
 	}
 	return a.Host(ctx, h.Name)
@@ -44,29 +44,29 @@ func (a hosts) ChangeHost(ctx context.Context, name string, c api.HostChange) (a
 			Advice: "name it once"}
 	}
 	if len(c.RequireCHAP) > 0 {
-		if err := a.admit.checkHost(ctx, name); err != nil {
+		if err := a.admit.CheckHost(ctx, name); err != nil {
 			return api.Host{}, err
 		}
 		if reflect.DeepEqual(c, api.HostChange{RequireCHAP: c.RequireCHAP}) { // the request only asks
 			return a.Host(ctx, name)
 		}
 	}
-	if err := a.change(ctx, &metapb.ChangeHost{Name: targetName(name)}, c); err != nil {
+	if err := a.change(ctx, &metapb.ChangeHost{Name: Name(name)}, c); err != nil {
 		return api.Host{}, err
 	}
 	return a.Host(ctx, name)
 }
 
 func (a hosts) RemoveHost(ctx context.Context, name string, force bool) error {
-	return a.change(ctx, &metapb.ChangeHost{Name: targetName(name), Delete: true}, api.HostChange{Force: force})
+	return a.change(ctx, &metapb.ChangeHost{Name: Name(name), Delete: true}, api.HostChange{Force: force})
 }
 
 // change completes a command from a request, checks whom it would lock out, and submits it.
 func (a hosts) change(ctx context.Context, cmd *metapb.ChangeHost, c api.HostChange) (err error) {
-	if cmd.Add, err = accessList(c.AddInitiators); err != nil {
+	if cmd.Add, err = Names(c.AddInitiators); err != nil {
 		return err
 	}
-	if cmd.Remove, err = accessList(c.RemoveInitiators); err != nil {
+	if cmd.Remove, err = Names(c.RemoveInitiators); err != nil {
 		return err
 	}
 	if err := a.node.Sync(ctx); err != nil { // a disk may have just been created through another node
@@ -74,7 +74,7 @@ func (a hosts) change(ctx context.Context, cmd *metapb.ChangeHost, c api.HostCha
 	}
 	before := a.node.State()
 	if !cmd.Create {
-		if _, err := findHost(before, cmd.Name); err != nil {
+		if _, err := FindHost(before, cmd.Name); err != nil {
 			return err
 		}
 	}
@@ -101,7 +101,7 @@ func (a hosts) change(ctx context.Context, cmd *metapb.ChangeHost, c api.HostCha
 		}
 	}
 	err = a.node.Targets.ChangeHost(ctx, cmd)
-	if err := a.commit(ctx, err, "host changed", "host", cmd.Name, "removed", cmd.Delete); err != nil {
+	if err := a.Commit(ctx, err, "host changed", "host", cmd.Name, "removed", cmd.Delete); err != nil {
 		return err
 	}
 	a.warnAboutChange(ctx, before, cmd, c.AddDisks)
@@ -133,7 +133,7 @@ func (a hosts) updateReplicas(ctx context.Context, s *meta.State, host string) {
 		}
 		started[x.Disks[0]] = true
 		name := s.DiskByID(l.Disk).Name
-		if _, err := a.api.ReplicateNow(ctx, name); err != nil {
+		if _, err := a.ReplicateNow(ctx, name); err != nil {
 			api.Warn(ctx, fmt.Sprintf("the replica of disk %s has the old secret until its next transfer, which could not be started now: %v", name, err))
 		}
 	}
@@ -155,7 +155,7 @@ func (a hosts) gifts(ctx context.Context, s *meta.State, cmd *metapb.ChangeHost,
 		} else if exports := s.Exports(d.ID); len(exports) > 0 {
 			target = exports[0].Target
 		}
-		if who.Narrow() && !a.api.Scope(who).Includes(server.Target, target) {
+		if who.Narrow() && !a.Scope(who).Includes(server.Target, target) {
 			return nil, server.NeedsWideToken(fmt.Sprintf("exporting disk %s through a target that has disks of others", name), who)
 		}
 		if err := s.CheckSoleWriter(host, d, target); err != nil && i < 0 && !c.Shared {
@@ -223,19 +223,19 @@ func (a hosts) checkLogins(ctx context.Context, disk, target string, loses func(
 	code := api.HasSessions
 	switch losers = slices.Compact(losers); {
 	case len(losers) > 0:
-		why = fmt.Sprintf("%s %s logged in to its target, and would lose the disk", someNames(losers), phrase.Pick(len(losers), "is", "are"))
+		why = fmt.Sprintf("%s %s logged in to its target, and would lose the disk", SomeNames(losers), phrase.Pick(len(losers), "is", "are"))
 	case len(in.Silent) > 0:
 		code = api.NodeSilent
-		why, advice = "it may be in use at "+nodeList(a.node.State(), in.Silent)+", which did not answer", "check that with `petal node list`"
+		why, advice = "it may be in use at "+NodeList(a.node.State(), in.Silent)+", which did not answer", "check that with `petal node list`"
 	default:
 		return nil
 	}
-	return &api.Error{Kind: api.InUse, Code: code, Message: fmt.Sprintf("disk %q: %s", disk, why), Advice: advice + ", or use --force: " + harmOfRemoval}
+	return &api.Error{Kind: api.InUse, Code: code, Message: fmt.Sprintf("disk %q: %s", disk, why), Advice: advice + ", or use --force: " + HarmOfRemoval}
 }
 
-// someNames lists initiators and groups in a message. An initiator chooses its name, so the name is quoted, and cannot
+// SomeNames lists initiators and groups in a message. An initiator chooses its name, so the name is quoted, and cannot
 // contain the backquotes that mark a command.
-func someNames(names []string) string {
+func SomeNames(names []string) string {
 	quoted := make([]string, len(names))
 	for i, name := range names {
 		quoted[i] = strings.ReplaceAll(strconv.Quote(name), "`", `\x60`)
@@ -255,7 +255,7 @@ func (a hosts) warnAboutChange(ctx context.Context, before *meta.State, cmd *met
 	for _, other := range after.InitiatorGroups() {
 		both := slices.DeleteFunc(slices.Clone(cmd.Add), func(name string) bool { return !slices.Contains(other.Initiators, name) })
 		if other.System != "" && other != host && len(both) > 0 && !server.CallerOf(ctx).Narrow() {
-			api.Warn(ctx, fmt.Sprintf("%s also belongs to host %s; if these are two machines, give each its own initiator name", someNames(both), other.Name))
+			api.Warn(ctx, fmt.Sprintf("%s also belongs to host %s; if these are two machines, give each its own initiator name", SomeNames(both), other.Name))
 		}
 	}
 	if cmd.NewSecret {
@@ -291,7 +291,7 @@ func (a hosts) warnAboutOldSessions(ctx context.Context, before, after *meta.Sta
 		if len(names) > 0 {
 			api.Warn(ctx, fmt.Sprintf("%s %s logged in to %s without the host's CHAP account, and will lose access with the next lost connection: "+
 				"unmount the disks, log out, remove the stored logins on Windows, and run the host's script",
-				someNames(names), phrase.Pick(len(names), "is", "are"), t.Name))
+				SomeNames(names), phrase.Pick(len(names), "is", "are"), t.Name))
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package admin
+package access
 
 import (
 	"cmp"
@@ -11,7 +11,9 @@ import (
 	"petal/appliance/api/server"
 	"petal/appliance/apierr"
 	"petal/appliance/export"
+	"petal/appliance/internal/lists"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/exports"
 	"petal/cluster/meta/metapb"
@@ -29,8 +31,8 @@ func (a targets) Targets(context.Context) ([]api.Target, error) {
 	return out, nil
 }
 
-// targetName returns the stored form of a target's name. Names are case-insensitive (RFC 3722).
-func targetName(name string) string { return strings.ToLower(strings.TrimSpace(name)) }
+// Name returns the stored form of a target's name. Names are case-insensitive (RFC 3722).
+func Name(name string) string { return strings.ToLower(strings.TrimSpace(name)) }
 
 func (a targets) Target(_ context.Context, name string) (api.Target, error) {
 	state := a.node.State()
@@ -68,7 +70,7 @@ func describeCHAP(c exports.CHAP) api.CHAP { return api.CHAP{User: c.User, Mutua
 
 // afterChange publishes and logs a change of a target, and returns the target.
 func (a targets) afterChange(ctx context.Context, name, what string, err error) (api.Target, error) {
-	if err := a.commit(ctx, err, "target changed", "target", name, "what", what); err != nil {
+	if err := a.Commit(ctx, err, "target changed", "target", name, "what", what); err != nil {
 		return api.Target{}, err
 	}
 	return a.Target(ctx, name)
@@ -83,12 +85,12 @@ func (a targets) afterAccessChange(ctx context.Context, name, what string, err e
 }
 
 func (a targets) CreateTarget(ctx context.Context, name string) (api.Target, error) {
-	name = targetName(name)
+	name = Name(name)
 	return a.afterChange(ctx, name, "created", a.node.Submit(ctx, &metapb.CreateTarget{Name: name}))
 }
 
 func (a targets) DeleteTarget(ctx context.Context, name string, force bool) error {
-	name = targetName(name)
+	name = Name(name)
 	t, inUse, err := a.checkTargetUnused(ctx, name, force)
 	if err == nil && server.IfVersion(ctx) != "" {
 		_, err = a.currentTarget(ctx, name)
@@ -98,10 +100,10 @@ func (a targets) DeleteTarget(ctx context.Context, name string, force bool) erro
 	}
 	for _, l := range t.LUNs {
 		if err := a.node.Targets.UnmapLUN(ctx, name, l, inUse); err != nil {
-			return a.publish(ctx, err)
+			return a.Publish(ctx, err)
 		}
 	}
-	return a.commit(ctx, a.node.Targets.DeleteTarget(ctx, name), "target deleted", "target", name, "force", force)
+	return a.Commit(ctx, a.node.Targets.DeleteTarget(ctx, name), "target deleted", "target", name, "force", force)
 }
 
 // checkTargetUnused returns the named target. Unless force is true, it fails if an initiator is logged in to
@@ -112,8 +114,8 @@ func (a targets) checkTargetUnused(ctx context.Context, name string, force bool)
 	if err != nil || force {
 		return t, force, err
 	}
-	absent, err := a.checkUnused(ctx, fmt.Sprintf("target %q", name), harmOfRemoval, func(*meta.State) []string { return []string{name} })
-	return t, absent.mayReturn(), err
+	absent, err := a.checkUnused(ctx, fmt.Sprintf("target %q", name), HarmOfRemoval, func(*meta.State) []string { return []string{name} })
+	return t, absent.MayReturn(), err
 }
 
 func (a targets) MapDisk(ctx context.Context, name string, m api.Mapping) (api.Target, error) {
@@ -160,7 +162,7 @@ func usesLUN(t *exports.Target, d *disks.Disk, lun *uint16) bool {
 }
 
 func (a targets) UnmapLUN(ctx context.Context, name string, lun uint16, force bool) error {
-	name = targetName(name)
+	name = Name(name)
 	t, inUse, err := a.checkTargetUnused(ctx, name, force)
 	if err != nil {
 		return err
@@ -203,14 +205,14 @@ func (a *core) setACL(ctx context.Context, t *exports.Target, list []string, ver
 }
 
 func findTarget(s *meta.State, name string) (*exports.Target, error) {
-	if t := s.Target(targetName(name)); t != nil {
+	if t := s.Target(Name(name)); t != nil {
 		return t, nil
 	}
 	return nil, apierr.NotFound("target", name, "petal target list")
 }
 
 func (a targets) RenameTarget(ctx context.Context, name string, r api.Rename) (api.Target, error) {
-	name, to := targetName(name), targetName(r.Name)
+	name, to := Name(name), Name(r.Name)
 	if err := exports.CheckISCSIName(to); err != nil {
 		return api.Target{}, apierr.From(err)
 	}
@@ -230,4 +232,47 @@ func (a targets) RenameTarget(ctx context.Context, name string, r api.Rename) (a
 		}
 	}
 	return now, err
+}
+
+// currentTarget catches up with the cluster state, and returns a target. It fails if the request expects another version.
+func (a *core) currentTarget(ctx context.Context, name string) (*exports.Target, error) {
+	if err := a.node.Sync(ctx); err != nil {
+		return nil, apierr.From(err)
+	}
+	t, err := findTarget(a.node.State(), name)
+	if err != nil {
+		return nil, err
+	}
+	return t, apierr.From(t.CheckVersion(server.IfVersion(ctx)))
+}
+
+// reportDroppedNames reports the names that a new access list or mask omits. A conditional request is not reported,
+// because its sender has seen the old list. Neither is an empty list, which admits everybody.
+func (a *core) reportDroppedNames(ctx context.Context, target, list string, old, now []string) {
+	if gone := lists.Without(old, now); len(gone) > 0 && len(now) > 0 && server.IfVersion(ctx) == "" {
+		a.ReportDropped(ctx, "target.rules-dropped", change.AboutName("target", target), list+" of "+target, "no longer has "+SomeNames(gone))
+	}
+}
+
+// TargetsOf lists the targets that export a disk. Each occurs once.
+func TargetsOf(state *meta.State, id meta.ID) []string {
+	var out []string
+	for _, x := range state.Exports(id) {
+		out = append(out, x.Target)
+	}
+	return slices.Compact(out)
+}
+
+// DefaultTarget returns the name of the target that exports a disk if none is specified.
+func (a Admission) DefaultTarget(disk string) string {
+	return a.IQNBase() + ":" + disk
+}
+
+// DropDefaultTarget removes the target that was created for a disk, unless it has LUNs or access rules.
+func (a Admission) DropDefaultTarget(ctx context.Context, disk string) error {
+	t := a.node.State().Target(a.DefaultTarget(disk))
+	if t == nil || len(t.LUNs) > 0 || len(t.ACL) > 0 || t.CHAP.Enabled() || t.Limited() {
+		return nil
+	}
+	return a.Publish(ctx, a.node.Targets.DeleteTarget(ctx, t.Name))
 }

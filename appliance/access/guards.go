@@ -1,4 +1,4 @@
-package admin
+package access
 
 import (
 	"context"
@@ -56,7 +56,7 @@ func sourceRules(ctx context.Context, node *cluster.Node, source string) (g *gra
 func warnInherited(ctx context.Context, disk string, g *grant.Rules) {
 	switch {
 	case g.Closed:
-		api.Warn(ctx, fmt.Sprintf("disk %s is not exported, because it could not inherit access rules from its source; %s", disk, adviceGive(disk)))
+		api.Warn(ctx, fmt.Sprintf("disk %s is not exported, because it could not inherit access rules from its source; %s", disk, AdviceGive(disk)))
 	default:
 		api.Warn(ctx, fmt.Sprintf("disk %s has the access rules of its source: %s", disk, describeGuard(g)))
 	}
@@ -83,8 +83,8 @@ func describeGuard(g *grant.Rules) string {
 	return strings.Join(words, ", ")
 }
 
-// storedRules describes the access rules of a disk that is in no target. It is empty if there are none.
-func storedRules(node *cluster.Node, s *meta.State, d *disks.Disk) string {
+// StoredRules describes the access rules of a disk that is in no target. It is empty if there are none.
+func StoredRules(node *cluster.Node, s *meta.State, d *disks.Disk) string {
 	if len(s.Exports(d.ID)) > 0 {
 		return ""
 	}
@@ -146,8 +146,8 @@ func warnOpen(ctx context.Context, s *meta.State, target string) {
 // maxAudience limits api.Disk.Hosts, so that a list of thousands of disks stays small.
 const maxAudience = 64
 
-// describeAudience returns the values of the fields Hosts, Open and CHAP of api.Disk.
-func describeAudience(s *meta.State, d *disks.Disk) (names []string, open, chap bool) {
+// Audience returns the values of the fields Hosts, Open and CHAP of api.Disk.
+func Audience(s *meta.State, d *disks.Disk) (names []string, open, chap bool) {
 	chap, unnamed := len(s.Exports(d.ID)) > 0, false
 	for _, x := range s.Exports(d.ID) {
 		t := s.Target(x.Target)

@@ -1,4 +1,4 @@
-package admin
+package access
 
 import (
 	"cmp"
@@ -9,6 +9,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/apierr"
+	"petal/appliance/internal/lists"
 	"petal/cluster/grant"
 	"petal/cluster/meta"
 	"petal/cluster/meta/exports"
@@ -42,15 +43,15 @@ func (a targets) RestoreAccess(ctx context.Context, x api.SavedAccess) error {
 func (a targets) restoreGroup(ctx context.Context, s *meta.State, g api.SavedGroup) error {
 	if s.CheckGroups([]string{g.Name}) != nil || !exports.IsGroupName(g.Name) {
 		cmd := &metapb.RecreateRules{Group: &metapb.InitiatorGroup{Name: g.Name, Initiators: g.Initiators, System: g.System}}
-		return a.commit(ctx, a.node.Submit(ctx, cmd), "group restored", "group", g.Name)
+		return a.Commit(ctx, a.node.Submit(ctx, cmd), "group restored", "group", g.Name)
 	}
 	members := s.Initiators(g.Name)
-	if more := without(members, g.Initiators); len(more) > 0 {
-		return &api.Error{Kind: api.Exists, Message: fmt.Sprintf("group %q exists, and also has %s", g.Name, someNames(more)),
+	if more := lists.Without(members, g.Initiators); len(more) > 0 {
+		return &api.Error{Kind: api.Exists, Message: fmt.Sprintf("group %q exists, and also has %s", g.Name, SomeNames(more)),
 			Advice: "remove these initiators from it until the restore is complete"}
 	}
-	if fewer := without(g.Initiators, members); len(fewer) > 0 {
-		api.Warn(ctx, fmt.Sprintf("group %s exists, and stays without %s", g.Name, someNames(fewer)))
+	if fewer := lists.Without(g.Initiators, members); len(fewer) > 0 {
+		api.Warn(ctx, fmt.Sprintf("group %s exists, and stays without %s", g.Name, SomeNames(fewer)))
 	}
 	return nil
 }
@@ -82,7 +83,7 @@ func (a targets) restoreTarget(ctx context.Context, s *meta.State, x api.SavedTa
 			err = a.restoreLUN(ctx, x.Name, l)
 		}
 	}
-	return a.commit(ctx, err, "target restored", "target", x.Name, "luns", len(missing))
+	return a.Commit(ctx, err, "target restored", "target", x.Name, "luns", len(missing))
 }
 
 // restoreLUN maps a disk at its saved number, unless the hosts of another disk may still write there.
@@ -121,7 +122,7 @@ func (a targets) restoreGuard(ctx context.Context, s *meta.State, x api.SavedGua
 		return err
 	}
 	g.Closed = x.Closed || len(x.Nodes) > 0 && len(g.Nodes) == 0
-	return a.commit(ctx, a.node.Targets.StoreGuard(ctx, d.ID, g), "access rules restored", "disk", d.Name)
+	return a.Commit(ctx, a.node.Targets.StoreGuard(ctx, d.ID, g), "access rules restored", "disk", d.Name)
 }
 
 // rulesOf checks saved rules, and converts them. It leaves out the nodes that the cluster lacks.
@@ -146,8 +147,8 @@ func rulesOf(s *meta.State, x api.SavedRules) (*grant.Rules, error) {
 	return g, nil
 }
 
-// savedRules is the inverse of rulesOf.
-func savedRules(s *meta.State, g *grant.Rules) api.SavedRules {
+// SavedRules is the inverse of rulesOf.
+func SavedRules(s *meta.State, g *grant.Rules) api.SavedRules {
 	out := api.SavedRules{Initiators: g.Initiators, Subnets: subnetTexts(g.Subnets), PortalGroups: g.PortalGroups}
 	for _, who := range slices.Sorted(maps.Keys(g.Accounts)) {
 		out.Accounts = append(out.Accounts, api.SavedAccount{For: who, CHAPAccount: api.CHAPAccount(g.Accounts[who])})

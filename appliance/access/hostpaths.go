@@ -1,4 +1,4 @@
-package admin
+package access
 
 import (
 	"cmp"
@@ -30,7 +30,7 @@ func (a hosts) ListHosts(ctx context.Context) ([]api.Host, error) {
 
 func (a hosts) Host(ctx context.Context, name string) (api.Host, error) {
 	state := a.node.State()
-	g, err := findHost(state, name)
+	g, err := FindHost(state, name)
 	if err != nil {
 		return api.Host{}, err
 	}
@@ -47,14 +47,14 @@ func (a hosts) sessionsByInitiator(ctx context.Context) (map[string][]api.NodeSe
 	return out, err
 }
 
-func wwidOf(disk meta.ID) string { return fmt.Sprintf("%x", lun.NAA(disk)) }
+func WWID(disk meta.ID) string { return fmt.Sprintf("%x", lun.NAA(disk)) }
 
 func describeHost(s *meta.State, g *exports.InitiatorGroup, sessions map[string][]api.NodeSession) api.Host {
 	h := api.Host{Name: g.Name, System: g.System, Initiators: append([]string{}, g.Initiators...), Disks: []api.HostDisk{}, Paths: []api.HostPath{}}
 	targets := map[string]bool{}
 	for _, x := range s.LUNsOfHost(g.Name) {
 		targets[x.Target.Name] = true
-		h.Disks = append(h.Disks, api.HostDisk{Disk: s.DiskByID(x.Disk).Name, WWID: wwidOf(x.Disk),
+		h.Disks = append(h.Disks, api.HostDisk{Disk: s.DiskByID(x.Disk).Name, WWID: WWID(x.Disk),
 			Export: api.Export{Target: x.Target.Name, LUN: x.Number}, CHAP: x.Target.Account(g.Name).Enabled()})
 	}
 	for _, initiator := range g.Initiators {
@@ -85,7 +85,7 @@ func accountProblems(s *meta.State, h api.Host) (out []string) {
 		own := slices.DeleteFunc(slices.Clone(h.Initiators), func(name string) bool { return !t.Account(name).Enabled() })
 		if len(own) > 0 {
 			out = append(out, fmt.Sprintf("%s must use another CHAP account for disk %s than the host's script has; "+
-				"`petal target chap %s --off --initiator INITIATOR` removes that account", someNames(own), d.Disk, t.Name))
+				"`petal target chap %s --off --initiator INITIATOR` removes that account", SomeNames(own), d.Disk, t.Name))
 		} else if t.NeedsCHAP() && !d.CHAP {
 			out = append(out, fmt.Sprintf("disk %s needs CHAP, but the host has no account of its own there; "+
 				"`petal host set %s --add-disk %[1]s` creates one", d.Disk, h.Name))
@@ -150,7 +150,7 @@ func pathProblems(s *meta.State, h api.Host) (out []string) {
 		}
 		for _, kind := range kinds {
 			out = append(out, fmt.Sprintf("%s %s to %s; check that it reaches the portals of all nodes, and run the host's script on it",
-				someNames([]string{initiator}), kind, phrase.Named("disk", disks[kind])))
+				SomeNames([]string{initiator}), kind, phrase.Named("disk", disks[kind])))
 		}
 	}
 	return out

@@ -1,4 +1,4 @@
-package admin
+package access
 
 import (
 	"context"
@@ -21,7 +21,7 @@ import (
 
 // rulesToApply returns the stored access rules of a disk, without the groups that no longer exist. It returns nil if the
 // disk has none, or is in a target.
-func (a admission) rulesToApply(s *meta.State, d *disks.Disk) (*grant.Rules, error) {
+func (a Admission) rulesToApply(s *meta.State, d *disks.Disk) (*grant.Rules, error) {
 	if len(s.Exports(d.ID)) > 0 || len(s.Guards(d.ID)) == 0 || d.Replica {
 		return nil, nil
 	}
@@ -47,7 +47,7 @@ func meantFor(s *meta.State, g *grant.Rules, names []string) bool {
 
 // applyStoredRules prepares a target for a disk that has stored rules, and returns the mask for the disk's LUN. The
 // argument mask is the one that the request asks for.
-func (a admission) applyStoredRules(ctx context.Context, t *exports.Target, d *disks.Disk, mask []string) ([]string, error) {
+func (a Admission) applyStoredRules(ctx context.Context, t *exports.Target, d *disks.Disk, mask []string) ([]string, error) {
 	s := a.node.State()
 	g, err := a.rulesToApply(s, d)
 	switch {
@@ -68,18 +68,18 @@ func (a admission) applyStoredRules(ctx context.Context, t *exports.Target, d *d
 	case len(mask) > 0 || len(g.Initiators) == 0:
 	case len(s.Admitted(t, g.Initiators)) == 0:
 		api.Warn(ctx, fmt.Sprintf("disk %s was only for %s, which target %s does not admit; it is now for %s",
-			d.Name, someNames(g.Initiators), t.Name, someNames(t.ACL)))
+			d.Name, SomeNames(g.Initiators), t.Name, SomeNames(t.ACL)))
 		return nil, nil
 	case len(t.ACL) == 0 || !meantFor(s, g, t.ACL):
 		mask = a.asHosts(ctx, s, g.Initiators)
-		api.Warn(ctx, fmt.Sprintf("only %s can see disk %s, as its stored access rules say; `petal target mask` changes that", someNames(mask), d.Name))
+		api.Warn(ctx, fmt.Sprintf("only %s can see disk %s, as its stored access rules say; `petal target mask` changes that", SomeNames(mask), d.Name))
 	}
 	return mask, a.applyLoginRules(ctx, t, d, g)
 }
 
 // applyLoginRules gives a target the accounts, subnets and portals of the rules g, unless it has its own rules of that kind.
 // These rules concern all its LUNs, so applyLoginRules refuses a target that lacks accounts or subnets and has disks.
-func (a admission) applyLoginRules(ctx context.Context, t *exports.Target, d *disks.Disk, g *grant.Rules) error {
+func (a Admission) applyLoginRules(ctx context.Context, t *exports.Target, d *disks.Disk, g *grant.Rules) error {
 	s := a.node.State()
 	var lacks []string
 	var limits cluster.TargetLimits
@@ -118,7 +118,7 @@ func (a admission) applyLoginRules(ctx context.Context, t *exports.Target, d *di
 }
 
 // admitsNoMore reports whether the stored rules of a disk name all initiators that the access list of a target admits.
-func (a admission) admitsNoMore(t *exports.Target, d *disks.Disk) bool {
+func (a Admission) admitsNoMore(t *exports.Target, d *disks.Disk) bool {
 	s := a.node.State()
 	g, _ := a.rulesToApply(s, d)
 	return len(t.ACL) > 0 && meantFor(s, g, t.ACL)

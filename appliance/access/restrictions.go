@@ -1,4 +1,4 @@
-package admin
+package access
 
 import (
 	"context"
@@ -166,7 +166,7 @@ const (
 )
 
 func (a targets) SetCHAP(ctx context.Context, name string, account api.CHAPAccount) (api.Target, error) {
-	name = targetName(name)
+	name = Name(name)
 	old, err := a.currentTarget(ctx, name)
 	if err != nil {
 		return api.Target{}, err
@@ -185,7 +185,7 @@ func (a targets) SetCHAP(ctx context.Context, name string, account api.CHAPAccou
 // reportDroppedMutual reports that a one-way account has replaced a mutual one.
 func (a *core) reportDroppedMutual(ctx context.Context, about change.About, subject string, old exports.CHAP, now api.CHAPAccount) {
 	if old.MutualUser != "" && now.User != "" && now.MutualUser == "" {
-		a.reportDropped(ctx, "target.rules-dropped", about, "mutual authentication is off now:",
+		a.ReportDropped(ctx, "target.rules-dropped", about, "mutual authentication is off now:",
 			fmt.Sprintf("user %s was removed from %s; to turn it on again, give --mutual-user and --mutual-secret-file", old.MutualUser, subject))
 	}
 }
@@ -202,7 +202,7 @@ func (a targets) SetDiscoveryCHAP(ctx context.Context, account api.CHAPAccount) 
 	if err := a.completeAccount(&account, "", exports.CHAPUser{CHAP: old}); err != nil {
 		return err
 	}
-	err := a.commit(ctx, a.node.Targets.SetCHAP(ctx, "", grant.Account(account)), "discovery chap changed")
+	err := a.Commit(ctx, a.node.Targets.SetCHAP(ctx, "", grant.Account(account)), "discovery chap changed")
 	if err == nil {
 		a.reportDroppedMutual(ctx, change.About{}, "the CHAP account of discovery", old, account)
 	}
@@ -252,8 +252,8 @@ func checkAccount(c api.CHAPAccount) error {
 }
 
 func (a targets) SetCHAPUser(ctx context.Context, name, who string, account api.CHAPAccount) (api.Target, error) {
-	name = targetName(name)
-	list, err := accessList([]string{who})
+	name = Name(name)
+	list, err := Names([]string{who})
 	if err != nil {
 		return api.Target{}, err
 	}
@@ -286,6 +286,6 @@ func warnOnlyUsers(ctx context.Context, t api.Target) {
 }
 
 func (a targets) ClearCHAP(ctx context.Context, name string) (api.Target, error) {
-	name = targetName(name)
+	name = Name(name)
 	return a.afterAccessChange(ctx, name, "chap", a.node.Submit(ctx, &metapb.SetChapUser{Target: name, Clear: true}))
 }

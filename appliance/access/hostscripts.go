@@ -1,4 +1,4 @@
-package admin
+package access
 
 import (
 	"cmp"
@@ -46,7 +46,7 @@ func (a hosts) HostScript(ctx context.Context, name string, portals []string) (a
 			in.Targets = append(in.Targets, t)
 		}
 		t := &in.Targets[len(in.Targets)-1]
-		t.Disks = append(t.Disks, hostscript.Disk{Name: d.Name, WWID: wwidOf(d.ID)})
+		t.Disks = append(t.Disks, hostscript.Disk{Name: d.Name, WWID: WWID(d.ID)})
 	}
 	script, err := hostscript.Write(in)
 	if err != nil {
@@ -127,7 +127,7 @@ func isPortal(typed, portal string) bool {
 	return strings.EqualFold(typed, portal) || strings.EqualFold(strings.Trim(typed, "[]"), address)
 }
 
-// check returns an error if the request names a portal that no node has.
+// Check returns an error if the request names a portal that no node has.
 func (c portalChoice) check(s *meta.State) error {
 	all := export.PortalsOf(s, &exports.Target{})
 	for _, typed := range c.wanted {

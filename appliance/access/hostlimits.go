@@ -1,4 +1,4 @@
-package admin
+package access
 
 import (
 	"context"
@@ -89,9 +89,9 @@ func diskProblems(s *meta.State, h api.Host) (out []string) {
 	return out
 }
 
-// warnUnusable reports the problems that hosts have with the LUNs of a target. If the argument disk is not empty, it checks
+// WarnUnusable reports the problems that hosts have with the LUNs of a target. If the argument disk is not empty, it checks
 // only that disk.
-func (a admission) warnUnusable(ctx context.Context, target, disk string) {
+func (a Admission) WarnUnusable(ctx context.Context, target, disk string) {
 	s := a.node.State()
 	t := s.Target(target)
 	if t == nil {

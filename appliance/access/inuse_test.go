@@ -1,4 +1,4 @@
-package admin
+package access
 
 import (
 	"errors"
@@ -6,15 +6,17 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/layout"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestInUse checks that sessions at all nodes count, and that a node which does not answer may have some.
 func TestInUse(t *testing.T) {
 	all := []*layout.Node{{ID: 1, Name: "n1"}, {ID: 2, Name: "n2"}, {ID: 5, Name: "n5"}}
 	type at = map[placement.NodeID]map[string]int
-	const advice = ", or use --force: " + harmOfRemoval
+	const advice = ", or use --force: " + HarmOfRemoval
 	for _, c := range []struct {
 		name            string
 		nodes           []*layout.Node
@@ -36,7 +38,7 @@ func TestInUse(t *testing.T) {
 			"log the initiators out first (`petal host session list` on n1 shows them), and check n5 with `petal node list`"},
 		{"removed meanwhile", all[:1], []string{"a"}, at{1: {}}, []placement.NodeID{2}, "", ""},
 	} {
-		err := inUse(c.nodes, `disk "d"`, harmOfRemoval, c.targets, cluster.SessionCount{At: c.at, Silent: c.silent})
+		err := inUse(c.nodes, `disk "d"`, HarmOfRemoval, c.targets, cluster.SessionCount{At: c.at, Silent: c.silent})
 		if c.problem == "" {
 			if err != nil {
 				t.Errorf("%s: %v", c.name, err)
@@ -48,6 +50,20 @@ func TestInUse(t *testing.T) {
 			t.Errorf("%s: %+v", c.name, e)
 		} else if want := map[bool]api.Code{false: api.HasSessions, true: api.NodeSilent}[c.name == "no answer"]; e.Code != want {
 			t.Errorf("%s: the code is %q, want %q", c.name, e.Code, want)
+		}
+	}
+}
+
+// TestHostsOfDeadNode checks that only a deletion goes on beside a dead node, once its death is not recent, and that it sets the LUNs aside.
+func TestHostsOfDeadNode(t *testing.T) {
+	testenv.PastLoss(t)
+	for _, recent := range []bool{false, true} {
+		absent := absentHosts{unknownAt: []string{"n2"}, failingOver: recent}
+		for _, deletion := range []bool{false, true} {
+			err := absent.check(&disks.Disk{Name: "data"}, "", deletion)
+			if api.IsKind(err, api.InUse) != (recent || !deletion) || !absent.MayReturn() {
+				t.Errorf("recent death: %v, deletion: %v, error: %v", recent, deletion, err)
+			}
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package admin
+package access
 
 import (
 	"context"
@@ -32,26 +32,26 @@ func describeGroup(s *meta.State, name string) api.Group {
 }
 
 func (a groups) ChangeGroup(ctx context.Context, name string, c api.GroupChange) (api.Group, error) {
-	name = targetName(name)
-	add, err := accessList(c.Add)
+	name = Name(name)
+	add, err := Names(c.Add)
 	if err != nil {
 		return api.Group{}, err
 	}
-	remove, err := accessList(c.Remove)
+	remove, err := Names(c.Remove)
 	if err != nil {
 		return api.Group{}, err
 	}
-	err = a.commit(ctx, a.node.Submit(ctx, &metapb.ChangeGroup{Name: name, Add: add, Remove: remove}), "group changed", "group", name)
+	err = a.Commit(ctx, a.node.Submit(ctx, &metapb.ChangeGroup{Name: name, Add: add, Remove: remove}), "group changed", "group", name)
 	return describeGroup(a.node.State(), name), err
 }
 
 func (a groups) DeleteGroup(ctx context.Context, name string) error {
-	return a.commit(ctx, a.node.Submit(ctx, &metapb.ChangeGroup{Name: targetName(name), Delete: true}), "group deleted", "group", name)
+	return a.Commit(ctx, a.node.Submit(ctx, &metapb.ChangeGroup{Name: Name(name), Delete: true}), "group deleted", "group", name)
 }
 
-// hostList is like accessList, and also checks that the named groups exist.
+// hostList is like Names, and also checks that the named groups exist.
 func (a *core) hostList(ctx context.Context, names []string) ([]string, error) {
-	list, err := accessList(names)
+	list, err := Names(names)
 	if err != nil || len(list) == 0 {
 		return list, err
 	}
@@ -61,12 +61,12 @@ func (a *core) hostList(ctx context.Context, names []string) ([]string, error) {
 	return list, apierr.From(a.node.State().CheckGroups(list))
 }
 
-// accessList normalizes the names of initiators and groups, so that case does not matter, and removes
+// Names normalizes the names of initiators and groups, so that case does not matter, and removes
 // duplicates.
-func accessList(names []string) (list []string, err error) {
+func Names(names []string) (list []string, err error) {
 	for _, typed := range names {
 		name, err := target.InitiatorName(typed)
-		if group := targetName(typed); exports.IsGroupName(group) {
+		if group := Name(typed); exports.IsGroupName(group) {
 			name = group
 		} else if err != nil {
 			return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("initiator %q: %v", typed, err),

@@ -1,4 +1,4 @@
-package admin
+package access
 
 import (
 	"net/netip"

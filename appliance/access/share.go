@@ -1,4 +1,4 @@
-package admin
+package access
 
 import (
 	"cmp"
@@ -55,7 +55,7 @@ func (a shares) ShareDisk(ctx context.Context, name string, initiators []string)
 	if err == nil {
 		err = a.exportOnlyTo(ctx, state, d, at, hosts)
 	}
-	if err := a.commit(ctx, err, "disk shared", "disk", name, "target", at); err != nil {
+	if err := a.Commit(ctx, err, "disk shared", "disk", name, "target", at); err != nil {
 		return api.Share{}, err
 	}
 	if len(state.Exports(d.ID)) == 0 {
@@ -166,7 +166,7 @@ func (a shares) exportInNewTarget(ctx context.Context, s *meta.State, d *disks.D
 }
 
 func (a shares) describeShare(ctx context.Context, name string, hosts []string) (api.Share, error) {
-	d, err := a.api.diskNamed(ctx, name)
+	d, err := a.DiskNamed(ctx, name)
 	if err != nil {
 		return api.Share{}, err
 	}

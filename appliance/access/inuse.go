@@ -1,0 +1,172 @@
+package access
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"petal/appliance/api"
+	"petal/appliance/apierr"
+	"petal/appliance/export"
+	"petal/cluster"
+	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
+	"petal/cluster/phrase"
+	"petal/placement"
+	"petal/target"
+)
+
+// These texts describe the consequences of --force. They appear in the hint of an error.
+const (
+	HarmOfRemoval  = "hosts that use it then get I/O errors"
+	harmOfRollback = "a host that has it mounted then damages its file system"
+)
+
+// absentHosts describes the hosts that have no session, but may return and resend their pending writes.
+type absentHosts struct {
+	lost        bool     // one has not logged out
+	lostAt      []string // the nodes that know such a host, and would admit it again
+	expectedAt  []string // the nodes that expect one back; see target.Server.ExpectedHosts
+	unknownAt   []string // the nodes that are down, and so cannot tell
+	failingOver bool     // one of those nodes has only just gone down, so its hosts may be about to log in at another
+}
+
+// MayReturn reports whether the LUNs of these hosts must not be given to other disks.
+func (absent absentHosts) MayReturn() bool {
+	return absent.lost || len(absent.expectedAt)+len(absent.unknownAt) > 0
+}
+
+// checkUnused returns an error if initiators are logged in to certain targets, at any node. The last argument
+// is a function that selects those targets. checkUnused calls it after the nodes have answered, with the
+// cluster state of that moment. For the text of the error, the argument "thing" names the disk or target, and
+// the argument "harm" describes the consequences of --force.
+//
+// The check does not block logins. An initiator that logs in afterwards is affected as if --force had been
+// given, so it gets I/O errors. Where it would get other data instead, rollBack repeats the check.
+func (a *core) checkUnused(ctx context.Context, thing, harm string, targets func(*meta.State) []string) (absent absentHosts, err error) {
+	count, err := a.node.Sessions.Count(ctx)
+	if err != nil {
+		return absent, apierr.From(err)
+	}
+	s := a.node.State()
+	list := targets(s)
+	for _, member := range s.Nodes() {
+		at, answered := count.At[member.ID]
+		hosts := func(kind export.Absence) (n int) {
+			for _, name := range list {
+				n += at[kind.Key(name)]
+			}
+			return n
+		}
+		absent.lost = absent.lost || hosts(export.Lost) > 0
+		if hosts(export.Lost) > hosts(export.ShutOut) {
+			absent.lostAt = append(absent.lostAt, member.Name)
+		}
+		if hosts(export.Expected) > 0 {
+			absent.expectedAt = append(absent.expectedAt, member.Name)
+		}
+		if !answered && len(list) > 0 && member.Kind != layout.Witness && !member.Down.IsZero() {
+			absent.unknownAt = append(absent.unknownAt, member.Name)
+			absent.failingOver = count.DownFor < target.ReconnectWithin
+		}
+	}
+	return absent, inUse(s.Nodes(), thing, harm, list, count)
+}
+
+func (a Admission) CheckDiskUnused(ctx context.Context, d *disks.Disk, harm string) (absentHosts, error) {
+	return a.checkUnused(ctx, fmt.Sprintf("disk %q", d.Name), harm, func(s *meta.State) []string {
+		return TargetsOf(s, d.ID)
+	})
+}
+
+// CheckReleased precedes a rollback, a shrink or a deletion. It fails if a host is logged in to the disk, or may still have it mounted.
+func (a Admission) CheckReleased(ctx context.Context, d *disks.Disk, harm string, deletion bool) (absentHosts, error) {
+	absent, err := a.CheckDiskUnused(ctx, d, harm)
+	if err != nil {
+		return absent, err
+	}
+	return absent, absent.check(d, harm, deletion)
+}
+
+// check returns an error if one of the hosts may have disk d mounted. A deletion need not wait for a node that is down once its hosts
+// have had the time to reach another, because the caller sets the LUNs aside, which keeps them out.
+func (absent absentHosts) check(d *disks.Disk, harm string, deletion bool) error {
+	var why, advice string
+	code := api.HostAbsent // the other two cases soon pass
+	switch {
+	case len(absent.expectedAt) > 0:
+		code = api.HasSessions
+		why = "in use by a host that has just lost its connection to " + phrase.And(absent.expectedAt) + ", or that finds the portals there closed"
+		advice = "check `petal status`, and unmount the disk and log the host out first"
+	case absent.failingOver:
+		code = api.NodeSilent
+		why, advice = "a node has just gone down, and its hosts may be about to log in at another one", "try again"
+	case len(absent.lostAt) > 0:
+		why = "a host has left " + phrase.And(absent.lostAt) + " without logging out, and may still have the disk mounted"
+		advice = "reconnect that host and log it out; or make sure that it is switched off or has restarted"
+	case len(absent.unknownAt) > 0 && !deletion:
+		why = "a host may have it mounted through a node that is down (" + phrase.And(absent.unknownAt) + ")"
+		advice = "bring that node back; or make sure that no host has the disk mounted"
+	default:
+		return nil
+	}
+	return &api.Error{Kind: api.InUse, Code: code, Message: fmt.Sprintf("disk %q: %s", d.Name, why),
+		Advice: advice + "; --force skips this check: " + harm}
+}
+
+// CheckMayRollBack is CheckReleased for a rollback.
+func (a Admission) CheckMayRollBack(ctx context.Context, d *disks.Disk) error {
+	_, err := a.CheckReleased(ctx, d, harmOfRollback, false)
+	return err
+}
+
+// inUse returns an error if the targets have sessions, or if a node has not answered.
+func inUse(members []*layout.Node, thing, harm string, targets []string, count cluster.SessionCount) error {
+	if len(targets) == 0 {
+		return nil
+	}
+	total := 0
+	var at, nodes, silent []string
+	for _, member := range members {
+		n := 0
+		for _, t := range targets {
+			n += count.At[member.ID][t]
+		}
+		if total += n; n > 0 {
+			at, nodes = append(at, fmt.Sprintf("%d at %s", n, member.Name)), append(nodes, member.Name)
+		}
+		if slices.Contains(count.Silent, member.ID) {
+			silent = append(silent, member.Name)
+		}
+	}
+	if total == 0 && len(silent) == 0 {
+		return nil
+	}
+	var what, advice []string
+	code := api.NodeSilent
+	if total > 0 {
+		code = api.HasSessions
+		used, list := "in use by "+phrase.Count(total, "session"), "`petal host session list` shows them"
+		if len(members) > 1 {
+			used, list = used+", "+strings.Join(at, ", "), "`petal host session list` on "+phrase.And(nodes)+" shows them"
+		}
+		what, advice = append(what, used), append(advice, "log the initiators out first ("+list+")")
+	}
+	if len(silent) > 0 {
+		who := phrase.And(silent)
+		what, advice = append(what, "it may be in use at "+who+", which did not answer"), append(advice, "check "+who+" with `petal node list`")
+	}
+	return &api.Error{Kind: api.InUse, Code: code, Message: thing + ": " + strings.Join(what, "; and "),
+		Advice: strings.Join(advice, ", and ") + ", or use --force: " + harm}
+}
+
+// NodeList names some nodes in a sentence.
+func NodeList(s *meta.State, ids []placement.NodeID) string {
+	var names []string
+	for _, id := range ids {
+		names = append(names, s.NameOf(id))
+	}
+	return phrase.And(names)
+}
