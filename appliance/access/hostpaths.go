@@ -47,6 +47,7 @@ func (a hosts) sessionsByInitiator(ctx context.Context) (map[string][]api.NodeSe
 	return out, err
 }
 
+// WWID returns the identifier by which hosts know a disk.
 func WWID(disk meta.ID) string { return fmt.Sprintf("%x", lun.NAA(disk)) }
 
 func describeHost(s *meta.State, g *exports.InitiatorGroup, sessions map[string][]api.NodeSession) api.Host {

@@ -23,6 +23,7 @@ import (
 // hosts adds, changes and removes hosts. Each change is one command of the cluster state; see State.HostNamed.
 type hosts struct{ *core }
 
+// FindHost returns the named host, or an error of the kind api.NotFound.
 func FindHost(s *meta.State, name string) (*exports.InitiatorGroup, error) {
 	if h := s.HostNamed(Name(name)); h != nil {
 		return h, nil

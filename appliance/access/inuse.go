@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -33,8 +34,8 @@ type absentHosts struct {
 	failingOver bool     // one of those nodes has only just gone down, so its hosts may be about to log in at another
 }
 
-// MayReturn reports whether the LUNs of these hosts must not be given to other disks.
-func (absent absentHosts) MayReturn() bool {
+// mayReturn reports whether the LUNs of these hosts must not be given to other disks.
+func (absent absentHosts) mayReturn() bool {
 	return absent.lost || len(absent.expectedAt)+len(absent.unknownAt) > 0
 }
 
@@ -75,19 +76,23 @@ func (a *core) checkUnused(ctx context.Context, thing, harm string, targets func
 	return absent, inUse(s.Nodes(), thing, harm, list, count)
 }
 
-func (a Admission) CheckDiskUnused(ctx context.Context, d *disks.Disk, harm string) (absentHosts, error) {
+// CheckDiskUnused fails if an initiator is logged in to a target of the disk. harm describes the consequences of --force.
+func (a Admission) CheckDiskUnused(ctx context.Context, d *disks.Disk, harm string) error {
+	_, err := a.absentFrom(ctx, d, harm)
+	return err
+}
+
+func (a Admission) absentFrom(ctx context.Context, d *disks.Disk, harm string) (absentHosts, error) {
 	return a.checkUnused(ctx, fmt.Sprintf("disk %q", d.Name), harm, func(s *meta.State) []string {
 		return TargetsOf(s, d.ID)
 	})
 }
 
 // CheckReleased precedes a rollback, a shrink or a deletion. It fails if a host is logged in to the disk, or may still have it mounted.
-func (a Admission) CheckReleased(ctx context.Context, d *disks.Disk, harm string, deletion bool) (absentHosts, error) {
-	absent, err := a.CheckDiskUnused(ctx, d, harm)
-	if err != nil {
-		return absent, err
-	}
-	return absent, absent.check(d, harm, deletion)
+// mayReturn reports that the disk's LUNs must be set aside.
+func (a Admission) CheckReleased(ctx context.Context, d *disks.Disk, harm string, deletion bool) (mayReturn bool, _ error) {
+	absent, err := a.absentFrom(ctx, d, harm)
+	return absent.mayReturn(), cmp.Or(err, absent.check(d, harm, deletion))
 }
 
 // check returns an error if one of the hosts may have disk d mounted. A deletion need not wait for a node that is down once its hosts

@@ -61,7 +61,7 @@ func TestHostsOfDeadNode(t *testing.T) {
 		absent := absentHosts{unknownAt: []string{"n2"}, failingOver: recent}
 		for _, deletion := range []bool{false, true} {
 			err := absent.check(&disks.Disk{Name: "data"}, "", deletion)
-			if api.IsKind(err, api.InUse) != (recent || !deletion) || !absent.MayReturn() {
+			if api.IsKind(err, api.InUse) != (recent || !deletion) || !absent.mayReturn() {
 				t.Errorf("recent death: %v, deletion: %v, error: %v", recent, deletion, err)
 			}
 		}

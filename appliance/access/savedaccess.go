@@ -147,7 +147,7 @@ func rulesOf(s *meta.State, x api.SavedRules) (*grant.Rules, error) {
 	return g, nil
 }
 
-// SavedRules is the inverse of rulesOf.
+// SavedRules returns rules in the form in which a backup store keeps them.
 func SavedRules(s *meta.State, g *grant.Rules) api.SavedRules {
 	out := api.SavedRules{Initiators: g.Initiators, Subnets: subnetTexts(g.Subnets), PortalGroups: g.PortalGroups}
 	for _, who := range slices.Sorted(maps.Keys(g.Accounts)) {

@@ -30,7 +30,7 @@ type Config struct {
 	Steps
 }
 
-// Steps are what package access provides.
+// Steps are what package admin provides.
 type Steps struct {
 	IQNBase func() string
 	// Publish completes a request that has tried to change the state, with the error of that attempt. Commit also logs a success.

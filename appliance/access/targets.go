@@ -115,7 +115,7 @@ func (a targets) checkTargetUnused(ctx context.Context, name string, force bool)
 		return t, force, err
 	}
 	absent, err := a.checkUnused(ctx, fmt.Sprintf("target %q", name), HarmOfRemoval, func(*meta.State) []string { return []string{name} })
-	return t, absent.MayReturn(), err
+	return t, absent.mayReturn(), err
 }
 
 func (a targets) MapDisk(ctx context.Context, name string, m api.Mapping) (api.Target, error) {

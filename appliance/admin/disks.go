@@ -229,7 +229,7 @@ func (a diskService) ChangeDisk(ctx context.Context, name string, c api.DiskChan
 	}
 	a.api.trash.warnTrashed(ctx, before, d.ID)
 	if old := before.DiskByID(d.ID); old != nil && !old.WriteBack && d.WriteBack {
-		if _, inUse := a.admit.CheckDiskUnused(ctx, d, ""); inUse != nil {
+		if inUse := a.admit.CheckDiskUnused(ctx, d, ""); inUse != nil {
 			api.Warn(ctx, fmt.Sprintf("hosts that are logged in may still take disk %s for write-through and send no flushes, "+
 				"so a crash could lose data that they have synced; attach the disk again on these hosts", d.Name))
 		}
@@ -286,11 +286,11 @@ func (a diskService) DeleteDisk(ctx context.Context, name string, o api.DeleteDi
 	}
 	inUse := o.Force
 	if !o.Force {
-		absent, err := a.admit.CheckReleased(ctx, d, access.HarmOfRemoval, true)
+		mayReturn, err := a.admit.CheckReleased(ctx, d, access.HarmOfRemoval, true)
 		if err != nil {
 			return err
 		}
-		inUse = absent.MayReturn()
+		inUse = mayReturn
 	}
 	if err := cmp.Or(a.cancelMove(ctx, d), a.admit.KeepSecrets(ctx, d)); err != nil {
 		return err

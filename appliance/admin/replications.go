@@ -243,7 +243,7 @@ func (a replications) Yield(ctx context.Context, y api.Yield) (out api.Switched,
 			return out, apierr.From(disks.RefuseReplica(d))
 		}
 		if !y.Force {
-			if _, err := a.admit.CheckDiskUnused(ctx, d, access.HarmOfRemoval); err != nil {
+			if err := a.admit.CheckDiskUnused(ctx, d, access.HarmOfRemoval); err != nil {
 				return out, err
 			}
 		}
