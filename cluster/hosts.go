@@ -118,6 +118,12 @@ func ReplacerOf(s *meta.State, who string, a grant.Account) string {
 	return ""
 }
 
+// ReplacedBy is ReplacerOf for a stored account.
+func (x *Targets) ReplacedBy(s *meta.State, target string, u exports.CHAPUser) string {
+	a, _ := x.decryptAccount(target, u) // an unreadable account admits nobody
+	return ReplacerOf(s, u.Who, a)
+}
+
 // renewed returns an account with the present secret of its host, if that has replaced the account's.
 func (x *Targets) renewed(s *meta.State, who string, a grant.Account) (grant.Account, error) {
 	host := ReplacerOf(s, who, a)

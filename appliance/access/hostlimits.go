@@ -32,8 +32,23 @@ func checkUsable(system string, d *disks.Disk) *api.Error {
 		return refuse(fmt.Sprintf("it has blocks of %d bytes", d.BlockSize), "create a disk with the default block size of 512 bytes")
 	case d.Size > esxiMaxSize:
 		return refuse("it is larger than "+phrase.Size(uint64(esxiMaxSize)), "use several smaller disks")
+	case d.WriteBack && !d.ReadOnly:
+		return refuse("it is write-back, and ESXi takes every acknowledged write to be durable", "run `petal disk set "+d.Name+" --write through`")
 	}
 	return nil
+}
+
+// CheckWriteBack refuses to make a disk write-back while a host would send no flushes. That is ESXi, or a host that is logged in and
+// so may still take the disk for write-through.
+func (a Admission) CheckWriteBack(ctx context.Context, d *disks.Disk) error {
+	const harm = "a crash can then lose data that the host has synced"
+	s := a.node.State()
+	names, _, _ := Audience(s, d)
+	if checkUsableBy(s, names, &disks.Disk{Name: d.Name, WriteBack: true, ReadOnly: d.ReadOnly}) != nil {
+		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q: it belongs to an ESXi host, which sends no flushes", d.Name),
+			Advice: "keep it write-through, or use --force: " + harm}
+	}
+	return a.CheckDiskUnused(ctx, d, harm)
 }
 
 // checkUsableBy is checkUsable for the hosts in a list of hosts, groups and initiators.
@@ -70,9 +85,6 @@ func lunProblem(s *meta.State, system string, t *exports.Target, l exports.LUN) 
 	switch err := checkUsable(system, d); {
 	case err != nil:
 		return err.Message + "; " + err.Advice
-	case system == api.ESXi && d.WriteBack && !d.ReadOnly:
-		return fmt.Sprintf("disk %s is write-back, but ESXi takes every acknowledged write to be durable, so a crash can damage the datastore; "+
-			"run `petal disk set %[1]s --write through`", d.Name)
 	case system == api.Windows && l.Number > windowsMaxLUN:
 		return fmt.Sprintf("Windows cannot use disk %s, because it is LUN %d of %s; map it to a lower number, or to another target", d.Name, l.Number, t.Name)
 	}

@@ -96,6 +96,11 @@ func (a hosts) change(ctx context.Context, cmd *metapb.ChangeHost, c api.HostCha
 			return err
 		}
 	}
+	if cmd.Delete {
+		if err := a.checkNoSecretReturns(before, cmd); err != nil {
+			return err
+		}
+	}
 	if c.Shared {
 		if err := a.writeThrough(ctx, before, c.AddDisks); err != nil {
 			return err
@@ -108,6 +113,20 @@ func (a hosts) change(ctx context.Context, cmd *metapb.ChangeHost, c api.HostCha
 	a.warnAboutChange(ctx, before, cmd, c.AddDisks)
 	if cmd.NewSecret {
 		a.updateReplicas(ctx, before, cmd.Name)
+	}
+	return nil
+}
+
+// checkNoSecretReturns refuses to remove a host if a target would keep an account with a secret that only this host knows to be replaced.
+func (a hosts) checkNoSecretReturns(s *meta.State, cmd *metapb.ChangeHost) error {
+	after, _ := s.Apply(meta.Command(cmd)) // the proposal reports an error
+	for _, t := range after.Targets() {
+		for _, u := range t.Users {
+			if after != s && a.node.Targets.ReplacedBy(s, t.Name, u) == cmd.Name {
+				return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("host %q: without it, its replaced secret would work again at %s", cmd.Name, t.Name),
+					Advice: fmt.Sprintf("give %s another secret with `petal target chap`, or delete that target", SomeNames([]string{u.Who}))}
+			}
+		}
 	}
 	return nil
 }

@@ -95,7 +95,7 @@ func (a targets) restoreLUN(ctx context.Context, target string, l api.LUN) error
 			allow, names = " --allow NAMES", "; NAMES lists "+phrase.And(l.Initiators)
 		}
 		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("LUN %d of %s belonged to another disk that hosts may still be using", l.Number, target),
-			Advice: fmt.Sprintf("log those hosts out, run `petal target map %s %s --lun %d --force%s`, and repeat the restore%s",
+			Advice: fmt.Sprintf("log those hosts out, run `petal target map %s %s --force --lun %d%s`, and repeat the restore%s",
 				target, l.Disk, l.Number, allow, names)}
 	}
 	_, err := a.node.Targets.MapLUN(ctx, target, l.Disk, &l.Number, l.Initiators...)

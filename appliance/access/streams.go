@@ -70,7 +70,8 @@ func RulesOfStream(node *cluster.Node, h stream.Header, mayUseSource bool) (*gra
 // validAccess reports whether the access rules in a stream are valid. It makes the same checks as the
 // commands that set such rules for a target.
 func validAccess(x *grant.Rules) bool {
-	if len(x.Initiators) > exports.MaxACL || len(x.Accounts) > exports.MaxUsers+1 || len(x.Subnets) > exports.MaxSubnets || len(x.Replaced) > grant.MaxReplaced {
+	if len(x.Initiators) > exports.MaxACL || len(x.Accounts) > exports.MaxUsers+1 || len(x.Subnets) > exports.MaxSubnets ||
+		len(x.Replaced) > grant.MaxReplaced {
 		return false
 	}
 	for _, names := range [][]string{x.Initiators, slices.DeleteFunc(slices.Collect(maps.Keys(x.Accounts)), func(who string) bool { return who == "" })} {
@@ -132,7 +133,7 @@ func (a Admission) GiveTakenOver(ctx context.Context, d *disks.Disk, w Request) 
 		return apierr.From(err)
 	}
 	// The target that hosts expect may exist, left over from a yield or prepared by an administrator. If its rules contradict
-	// those of the source, the target's rules apply, unless it is left over and may have a secret that was replaced since.
+	// those of the source, the target's rules apply, unless it is left over, and so may be out of date.
 	own := s.Target(Name(a.DefaultTarget(d.Name)))
 	if own != nil && w.Host == "" && len(w.Initiators) == 0 && (s.LeftOnlyBy(d.ID, own) || !s.RetiredLUNs(own.Name)) {
 		restricted := !own.OpenToAll(exports.LUN{})
@@ -140,8 +141,8 @@ func (a Admission) GiveTakenOver(ctx context.Context, d *disks.Disk, w Request) 
 			w.Target = own.Name
 		}
 		if !w.Open && restricted && a.node.Targets.CheckGuarded(own.Name, g) != nil {
-			if own.NeedsCHAP() && s.RetiredLUNs(own.Name) {
-				return notExported(d.Name, &api.Error{Kind: api.Exists, Message: "its former target " + own.Name + " has other CHAP accounts than its source",
+			if s.RetiredLUNs(own.Name) {
+				return notExported(d.Name, &api.Error{Kind: api.Exists, Message: "its former target " + own.Name + " has other access rules than its source",
 					Advice: "delete that target with `petal target delete`, and repeat the takeover"})
 			}
 			w.Open = true

@@ -40,7 +40,7 @@ func (a *core) stateForCreator(ctx context.Context) (*meta.State, error) {
 // CreateDisk lets a creator make a disk for a host or for nobody.
 func (s *Service) CreateDisk(ctx context.Context, d api.NewDisk) (_ api.Disk, err error) {
 	if isCreator(ctx) {
-		if ctx, err = s.diskService.checkCreatorMayCreate(ctx, d); err != nil {
+		if ctx, err = s.diskService.checkCreatorMayCreate(ctx, &d); err != nil {
 			return api.Disk{}, err
 		}
 	}
@@ -48,7 +48,8 @@ func (s *Service) CreateDisk(ctx context.Context, d api.NewDisk) (_ api.Disk, er
 }
 
 // checkCreatorMayCreate returns a context that binds the name of the source to the disk that it has checked.
-func (a *core) checkCreatorMayCreate(ctx context.Context, d api.NewDisk) (context.Context, error) {
+// It leaves the clone of an unexported disk unexported, because the stored rules may name hosts that have lost the disk.
+func (a *core) checkCreatorMayCreate(ctx context.Context, d *api.NewDisk) (context.Context, error) {
 	s, err := a.stateForCreator(ctx)
 	if err := cmp.Or(err, checkNotTemporary(ctx, d.Name)); err != nil {
 		return ctx, err
@@ -67,6 +68,7 @@ func (a *core) checkCreatorMayCreate(ctx context.Context, d api.NewDisk) (contex
 	if source == nil {
 		return ctx, apierr.NoDisk(name)
 	}
+	d.NoExport = d.NoExport || d.Host == "" && len(s.Exports(source.ID)) == 0
 	return meta.BindNames(ctx, source), cmp.Or(checkNotTemporary(ctx, name), checkSameReaders(ctx, s, name, source, d.Name, d.Host))
 }
 
@@ -179,7 +181,7 @@ func checkSameReaders(ctx context.Context, s *meta.State, sourceName string, sou
 // hostHas reports whether a host has a disk, or had it when the disk went into the trash.
 func hostHas(s *meta.State, host string, d *disks.Disk) bool {
 	if d.Trash != nil {
-		return slices.ContainsFunc(s.Guards(d.ID), func(g *exports.Guard) bool { return slices.Contains(g.ACL, host) })
+		return slices.ContainsFunc(s.FormerExports(d.ID), func(x exports.FormerExport) bool { return slices.Contains(x.Guard.ACL, host) })
 	}
 	return slices.ContainsFunc(s.LUNsOfHost(host), func(l exports.HostLUN) bool { return l.Disk == d.ID })
 }
@@ -232,6 +234,12 @@ func (a *core) checkOwnMachine(ctx context.Context, h api.NewHost) error {
 		if own && s.HostNamed(g.Name) == nil || !own && slices.Contains(g.Initiators, initiators[0]) {
 			return &api.Error{Kind: api.Forbidden, Message: "another host or group has this initiator, or the name of the host", Advice: advice}
 		}
+	}
+	names := func(t *exports.Target) bool {
+		return slices.Contains(t.Named(), initiators[0]) || t.Account(initiators[0]).Enabled()
+	}
+	if s.HostNamed(access.Name(h.Name)) == nil && slices.ContainsFunc(s.Targets(), names) {
+		return &api.Error{Kind: api.Forbidden, Message: "the rules of a target name this initiator", Advice: advice}
 	}
 	return nil
 }

@@ -60,8 +60,11 @@ func TestCreatorMakesDisks(t *testing.T) {
 		t.Error("a creator has shrunk a disk")
 	}
 
-	must(a.api.ChangeHost(ctx, "web1", api.HostChange{RemoveDisks: []string{"one"}, Force: true}))
+	must(nil, a.api.UnmapLUN(ctx, a.admit.DefaultTarget("one"), 0, true))
 	forbidden(c.CreateDisk(ctx, api.NewDisk{Name: "x", From: "one@s", Host: "web1"}))
+	if d, err := c.CreateDisk(ctx, api.NewDisk{Name: "x", From: "one@s"}); err != nil || len(d.Exports) > 0 {
+		t.Errorf("the clone of an unmapped disk has the exports %v (%v)", d.Exports, err)
+	}
 }
 
 func TestCreatorLeavesRoomForSchedules(t *testing.T) {
@@ -179,6 +182,8 @@ func TestHostTokenAddsItsHost(t *testing.T) {
 	}
 	forbidden(c.Hosts().Add(ctx, host("web4", "web4")))
 	forbidden(c.Hosts().Add(ctx, host("web3", "web1")))
+	must(a.api.CreateDisk(ctx, api.NewDisk{Name: "bare", Size: testDiskSize, Initiators: host("", "bare").Initiators}))
+	forbidden(c.Hosts().Add(ctx, host("web3", "bare")))
 	forbidden(c.Hosts().Add(ctx, host("web3", "web3", "web4")))
 	must(c.Hosts().Add(ctx, host("web3", "web3")))
 	must(c.Hosts().Add(ctx, host("web3", "web3")))

@@ -107,7 +107,7 @@ func (a diskService) describeDisk(ctx context.Context, state *meta.State, d *dis
 func (a diskService) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, error) {
 	spec := cluster.DiskSpec{Name: d.Name, Size: d.Size, BlockSize: d.BlockSize, WriteBack: d.WriteBack, ReadOnly: d.ReadOnly}
 	request := access.Request{Host: d.Host, Initiators: d.Initiators, Open: d.Open, NoExport: d.NoExport, Target: d.Target, LUN: d.LUN}
-	err := a.admit.Check(ctx, &request, &disks.Disk{Name: d.Name, Size: d.Size, BlockSize: d.BlockSize})
+	err := a.admit.Check(ctx, &request, &disks.Disk{Name: d.Name, Size: d.Size, BlockSize: d.BlockSize, WriteBack: d.WriteBack, ReadOnly: d.ReadOnly})
 	if err != nil {
 		return api.Disk{}, err
 	}
@@ -197,6 +197,11 @@ func (a diskService) ChangeDisk(ctx context.Context, name string, c api.DiskChan
 			return api.Disk{}, err
 		}
 	}
+	if c.WriteBack != nil && *c.WriteBack && !d.WriteBack && !c.Force {
+		if err := a.admit.CheckWriteBack(ctx, d); err != nil {
+			return api.Disk{}, err
+		}
+	}
 	change := cluster.DiskChange{Size: c.Size, Shrink: c.Shrink, WriteBack: c.WriteBack, ReadOnly: c.ReadOnly,
 		ClearLoss: c.ClearLoss, Limits: limitsChange(c.Limits), ByMap: c.OffloadByMap, Sender: c.Sender, IfReceived: server.IfVersion(ctx)}
 	if c.Name != nil {
@@ -228,12 +233,6 @@ func (a diskService) ChangeDisk(ctx context.Context, name string, c api.DiskChan
 		return api.Disk{}, err
 	}
 	a.api.trash.warnTrashed(ctx, before, d.ID)
-	if old := before.DiskByID(d.ID); old != nil && !old.WriteBack && d.WriteBack {
-		if inUse := a.admit.CheckDiskUnused(ctx, d, ""); inUse != nil {
-			api.Warn(ctx, fmt.Sprintf("hosts that are logged in may still take disk %s for write-through and send no flushes, "+
-				"so a crash could lose data that they have synced; attach the disk again on these hosts", d.Name))
-		}
-	}
 	if disks.IsRestoring(name) && c.Name != nil { // this completes a restore
 		a.warnOneCopy(ctx, d.Name)
 	}

@@ -383,7 +383,15 @@ func TestSecretOfReplica(t *testing.T) {
 	second.hosts["web"], second.disks = web, []*siteDisk{d}
 	second.check()
 
-	second.must(second.api.AddHost(ctx, api.NewHost{Name: "web", System: api.Linux, Initiators: []string{web.initiator}, Disks: []string{"data"}}))
+	adopted := api.NewHost{Name: "web", System: api.Linux, Initiators: []string{web.initiator}}
+	second.must(second.api.AddHost(ctx, adopted))
+	second.renew("web")
+	second.check()
+	if err := second.api.RemoveHost(ctx, "web", false); !api.IsKind(err, api.InUse) {
+		t.Fatalf("removing the only host that knows a replaced secret: %v", err)
+	}
+	adopted.Disks = []string{"data"}
+	second.must(second.api.AddHost(ctx, adopted))
 	second.renew("web")
 	second.check()
 	second.must(nil, second.api.DeleteDisk(ctx, "data", api.DeleteDisk{Snapshots: true}))

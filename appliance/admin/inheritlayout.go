@@ -34,7 +34,7 @@ func (a diskService) inheritLayout(ctx context.Context, name string, asked strea
 		}
 		if lacks := shortfalls(asked, *original, got); len(lacks) > 0 {
 			api.Warn(ctx, fmt.Sprintf("disk %s gets the scheme %s, and cannot have the original's %s here; `petal disk set` can change that later",
-				disks.WithoutTemporarySuffix(name), cmp.Or(got.Scheme, a.node.State().DefaultScheme()), phrase.And(lacks)))
+				disks.WithoutTemporarySuffix(name), cmp.Or(got.Scheme, "for new disks"), phrase.And(lacks)))
 		}
 		return got
 	}

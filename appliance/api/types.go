@@ -132,7 +132,7 @@ type NewDisk struct {
 	SealedClass string `json:"sealed_class,omitempty" scope:"-" doc:"for a disk with parity, the class to which sealing moves the data; default: the same class"`
 
 	Host       string   `json:"host,omitempty" scope:"group" doc:"host that gets the disk, with CHAP; excludes initiators, open, no_export, target and lun"`
-	Initiators []string `json:"initiators,omitempty" scope:"host" doc:"initiators and groups for the target, which must be new and is deleted with the disk; default: the source's rules, else it is not exported"`
+	Initiators []string `json:"initiators,omitempty" scope:"host" doc:"initiators and groups for the target, which must be new and is deleted with the disk; default: the source's, else nobody"`
 	Open       bool     `json:"open,omitempty" doc:"export it to every initiator that may log in to the target, and ignore the access rules of its source"`
 
 	Labels map[string]string `json:"labels,omitempty" scope:"-" doc:"at most 16; a clone or copy does not inherit the labels of its source"`
@@ -166,7 +166,7 @@ type DiskChange struct {
 	Name      *string `json:"name,omitempty" scope:"disk" doc:"a new name; the disk keeps its identity, LUNs and targets"`
 	Size      *uint64 `json:"size,omitempty" doc:"bytes"`
 	Shrink    bool    `json:"shrink,omitempty" doc:"allow a smaller size; the earlier contents go into the trash"`
-	Force     bool    `json:"force,omitempty" doc:"shrink it even if initiators use it; with clear_loss, let hosts read zeros, or overwritten or discarded data, in the lost blocks"`
+	Force     bool    `json:"force,omitempty" doc:"shrink it or make it write-back even if hosts use it; with clear_loss, let hosts read zeros or older data in the lost blocks"`
 	WriteBack *bool   `json:"write_back,omitempty"`
 	ReadOnly  *bool   `json:"read_only,omitempty"`
 	Scheme    *string `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"converted in the background; see copied_to"`

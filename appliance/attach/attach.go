@@ -170,6 +170,7 @@ func (op *operation) takeOver(ctx context.Context, earlier string) error {
 }
 
 func (op *operation) carryOut(ctx context.Context, p plan, o Options) error {
+	first := !op.known // a disk that the host relies on must still appear, for example at boot
 	p, err := op.admit(ctx, p, o)
 	if err != nil {
 		return err
@@ -188,6 +189,9 @@ func (op *operation) carryOut(ctx context.Context, p plan, o Options) error {
 		op.warn("%v", err)
 	}
 	dev, err := op.connect(ctx, account)
+	if err == nil && first && !p.disk.ReadOnly {
+		err = op.note.CheckResendTime()
+	}
 	if err == nil && p.online && p.exclusive(o) { // two hosts may have passed the first check at the same time
 		err = op.checkAlone(ctx, p.rules)
 	}

@@ -126,7 +126,9 @@ func (op *operation) forget(ctx context.Context, remove removal) (err error) {
 		if op.self, err = op.host.InitiatorName(); err == nil {
 			err = op.revoke(ctx, op.note)
 		}
-		if err != nil {
+		if api.IsKind(err, api.Forbidden) { // another token has granted the access
+			op.warn("this host keeps its access to the disk, because the token may not remove it")
+		} else if err != nil {
 			return config.WithHint(fmt.Errorf("it is detached, but this host still has access to it: %w", err),
 				"repeat the command when the cluster answers; "+nodeAdvice)
 		}

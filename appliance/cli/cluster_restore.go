@@ -45,6 +45,7 @@ A drill only reads the store, so the old cluster may keep running.
 	flags: nodeFlags(catalogFlags(identityFlag,
 		&cli.BoolFlag{Name: "drill", Usage: "rehearse: restore only the disks, with new WWIDs"},
 		&cli.BoolFlag{Name: "any-layout", Usage: "give a disk the default scheme or class if the cluster cannot provide its own"},
+		&cli.BoolFlag{Name: "unencrypted", Usage: "restore a cluster that required encrypted drives to one that does not"},
 		&cli.BoolFlag{Name: "incomplete", Usage: "export disks even if others that were backed up with them are missing"},
 		&cli.BoolFlag{Name: "dry-run", Usage: "only show the plan"},
 		&cli.StringFlag{Name: "off-since", Usage: "confirm that all old nodes have been off since `TIME`, despite a recent upload"},
@@ -151,7 +152,7 @@ func (r *clusterRestore) configure() error {
 		Origin: c.String("origin"), Before: before, OffSince: offSince, Disks: names, Until: until,
 		Temporary: func(disk string, b backup.Backup) string { return transfer.TemporaryDisk(disk, b.ID, false) },
 		Arrived:   func(disk string) { r.say("petal: disk %s has arrived", disk) },
-		Drill:     c.Bool("drill"), AnyLayout: c.Bool("any-layout"), Incomplete: c.Bool("incomplete")}
+		Drill:     c.Bool("drill"), AnyLayout: c.Bool("any-layout"), Incomplete: c.Bool("incomplete"), Unencrypted: c.Bool("unencrypted")}
 	return nil
 }
 

@@ -31,7 +31,8 @@ var diskSetCommand = spec{
 		noWaitFlag,
 		&cli.BoolFlag{Name: "clear-loss", Usage: "fill lost blocks from a drive that has returned, and stop reporting the loss; " +
 			"blocks that a recovery has not found then read as zeros"},
-		&cli.BoolFlag{Name: "force", Usage: "with --clear-loss, let hosts read zeros, or data that was overwritten or discarded, in the lost blocks"},
+		&cli.BoolFlag{Name: "force",
+			Usage: "with --clear-loss, let hosts read zeros or older data in the lost blocks; with --write back, ignore the hosts that use the disk"},
 	}, limitFlags()...)...),
 	run: runDiskSet,
 }
@@ -68,8 +69,8 @@ func runDiskSet(c *call) error {
 			"give --write, --read-only, --scheme, --class, --sealed-class, --home, --offload, --sender, --label, --iops, --bandwidth, --burst or --clear-loss")
 	}
 	change.Force = c.Bool("force")
-	if change.Force && !change.ClearLoss {
-		return c.misuse("--force applies only to --clear-loss", "leave it out")
+	if change.Force && !change.ClearLoss && change.WriteBack == nil {
+		return c.misuse("--force applies only to --clear-loss and --write", "leave it out")
 	}
 	d, err := c.node().ChangeDisk(c.ctx(), c.arg(0), change)
 	if err != nil || !converts(change, d) { // a copy of the disk is then somebody else's, such as the move of a home

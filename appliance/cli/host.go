@@ -77,7 +77,7 @@ needs --shared. The command can be repeated.`,
 }
 
 func sharedFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "shared", Usage: "give it a disk that other hosts keep; they need a cluster file system"}
+	return &cli.BoolFlag{Name: "shared", Usage: "other hosts may use the disks at the same time"}
 }
 
 func hostSystem(c *call) (string, error) {

@@ -80,7 +80,11 @@ func runReplicateSet(c *call) (err error) {
 		return err
 	}
 	req.DeleteNow = c.Bool("delete-now")
-	made, err := node.SetReplication(c.ctx(), withOmitted(c, req, all))
+	req = withOmitted(c, req, all)
+	if d, err := node.Disk(c.ctx(), req.Disks[0]); err == nil && d.Replica && !c.IsSet("every") { // it can only forward what it receives
+		req.Every = 0
+	}
+	made, err := node.SetReplication(c.ctx(), req)
 	return show(c, made, err, func(w io.Writer, x api.Replication) { showReplications(w, []api.Replication{x}) })
 }
 

@@ -77,7 +77,9 @@ func testClonedMachines(t *testing.T, p *petal, c client) {
 	first, second := machineID(t, "worker-1", hostA), machineID(t, "worker-2.example.com", hostA)
 	id, use := c.create("v", mib, "", nil), capability("", oneNode)
 	c.ok(c.publish(id, hostA, use))
-	c.refuses(codes.FailedPrecondition, hostA)(c.publish(id, second, use))
+	if again, err := c.publish(id, first, use); err != nil || again[initiatorKey] != hostA {
+		t.Errorf("the upgraded machine is told %v (%v)", again, err)
+	}
 	c.unpublish(id, machineID(t, "worker-3", hostB))
 	c.ok(p.login(t, id, hostA))
 	c.unpublish(id, first)
@@ -114,16 +116,23 @@ func testDefaultCHAP(t *testing.T, p *petal, earlier client) {
 	c.ok(c.publish(id, hostB, use))
 	c.ok(p.login(t, id, hostA))
 	c.unpublish(id, "")
-	c.ok(c.publish(id, hostA, use))
-	if _, err := p.login(t, id, hostA); err == nil {
-		t.Error("the name of a machine is enough to log in")
+	published, err := c.publish(id, hostA, use)
+	check(t, err)
+	if _, err := p.login(t, id, hostA); err == nil || published[chapKey] != "true" {
+		t.Errorf("the name of a machine is enough to log in, or the machine is not told of the account: %v", published)
 	}
 	url, err := initiator.ParseURL(p.disk(t, id).URLs[0])
 	check(t, err)
-	account := accountOf(nil, secret)
-	s, err := initiator.Dial(t.Context(), url, initiator.Options{Name: hostA, User: account.User, Secret: account.Secret})
+	s, err := initiator.Dial(t.Context(), url, initiator.Options{Name: hostA, User: Name, Secret: secret})
 	check(t, err)
 	s.Close()
+
+	c.unpublish(id, hostA)
+	c.ok(p.SetCHAP(t.Context(), url.Target, api.CHAPAccount{User: "own", Secret: "secret of its own"}))
+	published, err = c.publish(id, hostA, use)
+	if target, _ := p.Target(t.Context(), url.Target); err != nil || target.CHAP.User != "own" || published[chapKey] == "true" {
+		t.Errorf("an account of the administrator has become %v, and the machine is told %v (%v)", target.CHAP, published, err)
+	}
 	c.unpublish(id, hostA)
 	c.delete(id)
 }

@@ -85,8 +85,11 @@ func (n *node) NodeStageVolume(ctx context.Context, r *spec.NodeStageVolumeReque
 	if host.Sessions()[note.Target] < len(note.Portals) {
 		reach = host.Probe(note.Portals, host.PortalTimeout)
 	}
-	account := accountOf(r.Secrets, n.secret) // a target without CHAP ignores it
-	dev, missed, err := n.host.Attach(ctx, note.Disk, append(reach.Answering, reach.Silent...), host.Account{User: account.User, Secret: account.Secret})
+	account := host.Account{User: r.Secrets[userKey], Secret: r.Secrets[secretKey]}
+	if r.PublishContext[chapKey] == "true" {
+		account = host.Account{User: Name, Secret: n.secret}
+	}
+	dev, missed, err := n.host.Attach(ctx, note.Disk, append(reach.Answering, reach.Silent...), account)
 	if missed = errors.Join(reach.Refused, missed); missed != nil {
 		n.log.Warn("a volume has fewer paths than it should", "volume", r.VolumeId, "error", missed)
 	}

@@ -25,6 +25,7 @@ const (
 	othersKey    = "others"    // further portals, separated by commas; the machine also uses one that is its own
 	readOnlyKey  = "readOnly"  // "true": the machine must not write to the volume
 	initiatorKey = "initiator" // the name with which the machine logs in; if absent, its own
+	chapKey      = "chap"      // "true": the target has the driver's own account
 	userKey      = "user"
 	secretKey    = "secret"
 )
@@ -77,7 +78,16 @@ func (c *controller) ControllerPublishVolume(ctx context.Context, r *spec.Contro
 		if err != nil {
 			return nil, err
 		}
-		share, err := c.admit(ctx, petal, r, d, host, u)
+		t, err := ownTarget(ctx, petal, d)
+		if err != nil {
+			return nil, err
+		}
+		host := host
+		if at := slices.IndexFunc(hostsOf(t), func(name string) bool { return logsInAs(r.NodeId, name) }); at >= 0 {
+			host = hostsOf(t)[at] // Kubernetes repeats the request for a volume that petal 0.4 has attached
+		}
+		account := c.newAccount(r.Secrets, t)
+		share, err := c.admit(ctx, petal, d, t, host, account, u)
 		if err != nil {
 			return nil, err
 		}
@@ -90,7 +100,7 @@ func (c *controller) ControllerPublishVolume(ctx context.Context, r *spec.Contro
 		}
 		portals, others, err := choosePortals(nodes, want, d)
 		published := map[string]string{targetKey: share.Target, wwidKey: share.WWID, portalsKey: strings.Join(portals, ","),
-			readOnlyKey: strconv.FormatBool(u.readOnly), initiatorKey: host}
+			readOnlyKey: strconv.FormatBool(u.readOnly), initiatorKey: host, chapKey: strconv.FormatBool(cmp.Or(account.User, t.CHAP.User) == Name)}
 		if d.Follows() && len(others) > 0 { // only the machine knows whether it is a node, and so a future home
 			published[othersKey] = strings.Join(others, ",")
 		}
@@ -98,10 +108,12 @@ func (c *controller) ControllerPublishVolume(ctx context.Context, r *spec.Contro
 	})
 }
 
-// accountOf returns the CHAP account in the secrets of a request, or else the driver's own. It is zero if there is neither.
-func accountOf(secrets map[string]string, own string) api.CHAPAccount {
-	if len(secrets) == 0 && own != "" {
-		return api.CHAPAccount{User: Name, Secret: own}
+// newAccount returns the account that a request sets for a target, which is zero if the target keeps its own. A volume without CHAP gets
+// the driver's account only while no machine has it, because that machine could not reconnect.
+func (c *controller) newAccount(secrets map[string]string, t api.Target) api.CHAPAccount {
+	ours := len(t.Users) == 0 && (t.CHAP.User == "" || t.CHAP == api.CHAP{User: Name})
+	if len(secrets) == 0 && c.secret != "" && ours && len(hostsOf(t)) == 0 {
+		return api.CHAPAccount{User: Name, Secret: c.secret}
 	}
 	return api.CHAPAccount{User: secrets[userKey], Secret: secrets[secretKey]}
 }
@@ -119,12 +131,8 @@ func checkSecrets(secrets map[string]string) error {
 // admit prepares the disk for the requested use, and then adds the host to the access list. If another call changes
 // the list meanwhile, admit fails, and Kubernetes repeats it.
 func (c *controller) admit(
-	ctx context.Context, petal *api.Client, r *spec.ControllerPublishVolumeRequest, d api.Disk, host string, u use,
+	ctx context.Context, petal *api.Client, d api.Disk, t api.Target, host string, account api.CHAPAccount, u use,
 ) (none api.Share, _ error) {
-	t, err := ownTarget(ctx, petal, d)
-	if err != nil {
-		return none, err
-	}
 	// This host only reads, but other hosts are allowed to write, so do not make the whole disk read-only. Instead,
 	// the node service on this host prevents the host from writing.
 	if u.manyWriters && u.readOnly {
@@ -141,8 +149,7 @@ func (c *controller) admit(
 			return none, err
 		}
 	}
-	// A volume without CHAP gets the driver's account only while no machine has it, because that machine could not reconnect.
-	if account := accountOf(r.Secrets, c.secret); len(r.Secrets) > 0 || account.User != "" && len(hostsOf(t)) == 0 {
+	if account.User != "" {
 		if _, err := petal.SetCHAP(ctx, t.Name, account); err != nil {
 			return none, err
 		}

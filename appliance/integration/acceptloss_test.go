@@ -150,7 +150,8 @@ func TestAcceptLoss(t *testing.T) {
 		return strings.Contains(d.well("snapshot", "show", "received@lossy", "--json"), `"lost"`)
 	})
 	d.refuses(1, 1, []string{"of received@lossy cannot be read"}, "disk", "export", "received@lossy", filepath.Join(t.TempDir(), "lossy.img"))
-	if o := d.at(1, "snapshot", "clone", "received@lossy", "clone", "--open"); o.status != 6 || !strings.Contains(o.stderr, "the data that received@lossy has lost") {
+	if o := d.at(1, "snapshot", "clone", "received@lossy", "clone", "--open"); o.status != 6 ||
+		!strings.Contains(o.stderr, "the data that received@lossy has lost") {
 		t.Errorf("the clone is made without a warning: %+v", o)
 	}
 	d.well("disk", "delete", "clone", "--force", "--permanently")

@@ -195,10 +195,12 @@ func (p *Plan) checkSpace() {
 	}
 }
 
-func (p *Plan) checkEncryption() {
-	if p.settings.Encrypted && !p.here.status.Cluster.Encrypted {
-		p.warn("the old cluster required encrypted bricks, and this one does not; run `petal cluster set --encrypted` first")
+func (p *Plan) checkEncryption() error {
+	if !p.settings.Encrypted || p.here.status.Cluster.Encrypted || p.config.Unencrypted {
+		return nil
 	}
+	return &api.Error{Kind: api.Invalid, Message: "the old cluster required encrypted drives, and this one does not",
+		Advice: "run `petal cluster set --encrypted` first; or add --unencrypted to store the data on drives that may not be encrypted"}
 }
 
 // checkSpare warns of what in the new cluster gets in the way of a drill.

@@ -36,9 +36,10 @@ type Config struct {
 
 	OffSince time.Time // the administrator confirms that no old node has run since then; may be zero
 
-	Drill      bool // restore only the disks, under new IDs; write nothing to the store, and contact no old node
-	AnyLayout  bool // a disk whose scheme or class the cluster lacks gets the default
-	Incomplete bool // export the disks of a group even if others of it are missing
+	Drill       bool // restore only the disks, under new IDs; write nothing to the store, and contact no old node
+	AnyLayout   bool // a disk whose scheme or class the cluster lacks gets the default
+	Unencrypted bool // the cluster need not require encryption, even if the old one did
+	Incomplete  bool // export the disks of a group even if others of it are missing
 
 	// Restore creates a disk from a backup, with the snapshot Marker and without an export, or resumes that. The disk must get its
 	// name last. Restore returns what the disk had lost before the backup. It is called concurrently.
@@ -135,7 +136,9 @@ func NewPlan(ctx context.Context, c Config) (*Plan, error) {
 	slices.SortStableFunc(p.groups, func(a, b *group) int { return cmp.Compare(a.bytes(), b.bytes()) })
 	p.checkSpace()
 	p.checkAge()
-	p.checkEncryption()
+	if err := p.checkEncryption(); err != nil {
+		return nil, err
+	}
 	p.listByHand()
 	if c.Drill {
 		p.checkSpare()

@@ -16,6 +16,9 @@ func (c sourceClient) checkKeyFileApart(ctx context.Context, source KeySource, n
 	if kind != "file" {
 		return nil
 	}
+	if info, err := os.Stat(c.root + path); err == nil && info.Mode()&0o044 != 0 {
+		return config.WithHint(fmt.Errorf("users other than root can read the key file %s", path), "run `chmod go=` on it")
+	}
 	all, err := c.listDevices(ctx)
 	if err != nil {
 		return err
@@ -46,8 +49,5 @@ func (c sourceClient) warnOfKeyFile(source KeySource, say func(string)) {
 	}
 	if within(resolved(path), []string{"/run", "/dev/shm"}) {
 		say("warning: " + path + " may be gone after a reboot; the node does not start until the file exists again")
-	}
-	if info, err := os.Stat(c.root + path); err == nil && info.Mode()&0o044 != 0 {
-		say("warning: users other than root can read " + path + "; run `chmod go=` on it")
 	}
 }

@@ -94,7 +94,7 @@ func TestKeyFileOnSameDrive(t *testing.T) {
 	}
 }
 
-// TestKeyFileWarnings checks the warnings about a key file that others can read, or that a reboot removes.
+// TestKeyFileWarnings checks the refusal of a key file that others can read, and the warning about one that a reboot removes.
 func TestKeyFileWarnings(t *testing.T) {
 	for path, mode := range map[string]os.FileMode{"/media/key": 0o600, "/media/open": 0o644, "/run/key": 0o600} {
 		r := newLUKSRig(t)
@@ -102,7 +102,8 @@ func TestKeyFileWarnings(t *testing.T) {
 		os.Chmod(r.m.root+path, mode)
 		err := r.add(KeySource("file=" + path))
 		said := fmt.Sprint(r.said)
-		if err != nil || strings.Contains(said, "can read") != (mode == 0o644) || strings.Contains(said, "reboot") != (path == "/run/key") {
+		if (err != nil) != (mode == 0o644) || err != nil && !strings.Contains(err.Error(), "can read") ||
+			strings.Contains(said, "reboot") != (path == "/run/key") {
 			t.Errorf("%s: %v, %s", path, err, said)
 		}
 	}

@@ -19,8 +19,8 @@ var creatorFields = map[string][]string{
 	"PATCH /v1/disks/{name}": {"size"},
 	"POST /v1/snapshots":     {"disks", "name", "labels"},
 
-	"POST /v1/trash/entries/{name}/restore": {"as", "host"},
-	"POST /v1/restores": {"store", "backup", "until", "before", "origin", "secret_key", "salvage",
+	"POST /v1/trash/entries/{name}/restore": {"as", "host", "no_export"},
+	"POST /v1/restores": {"store", "backup", "until", "before", "origin", "secret_key", "salvage", "default_settings",
 		"name", "host", "scheme", "class", "sealed_class", "home", "labels", "limits", "write_back", "read_only", "offload_by_map"},
 }
 

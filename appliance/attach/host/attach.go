@@ -93,9 +93,8 @@ func (h Host) Attach(ctx context.Context, d Disk, portals []string, account Acco
 	if len(d.paths()) == 0 {
 		err = d.errNotShown()
 	}
-	if err == nil && h.Warn != nil && d.resendsEarly() {
-		h.Warn(fmt.Sprintf("this host resends a write on another path in less than %d s, so an old write can overwrite a newer one; "+
-			"raise fast_io_fail_tmo in multipath.conf, also in the section overrides", minRecoverySeconds))
+	if early := d.CheckResendTime(); err == nil && early != nil && h.Warn != nil {
+		h.Warn(early.Error())
 	}
 	return dev, missed, err
 }

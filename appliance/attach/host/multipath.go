@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -154,10 +153,13 @@ func (h Host) FitMultipath() error {
 	return s.checkQueueing()
 }
 
-// resendsEarly reports whether a session of the disk gives up so soon that a write could be overtaken by its retry.
-func (d Disk) resendsEarly() bool {
-	return slices.ContainsFunc(d.sessions(), func(s session) bool {
-		seconds, err := strconv.Atoi(attribute(string(s), "recovery_tmo"))
-		return err == nil && seconds >= 0 && seconds < minRecoverySeconds
-	})
+// CheckResendTime returns an error if a session with the disk's target gives up on a path before its commands have expired.
+func (d Disk) CheckResendTime() error {
+	for _, s := range d.sessions() {
+		if seconds, err := strconv.Atoi(attribute(string(s), "recovery_tmo")); err == nil && seconds >= 0 && seconds < minRecoverySeconds {
+			return fmt.Errorf("this host resends a write on another path in less than %d s, so an old write can overwrite a newer one; "+
+				"raise fast_io_fail_tmo in multipath.conf, also in the section overrides", minRecoverySeconds)
+		}
+	}
+	return nil
 }

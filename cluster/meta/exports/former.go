@@ -66,17 +66,25 @@ func (s *Rules) LeftOnlyBy(disk uuid.ID, t *Target) (only bool) {
 	return only && len(t.LUNs) == 0
 }
 
-// forgetGroup removes a group or a host from all stored rules, so that a later one of the same name does not get its disks.
-func (n Edit) forgetGroup(name string) {
+// forgetGroup removes a group or a host from all stored rules, so that a later one of the same name does not get its disks. If the host
+// has replaced a secret, its machines' own accounts go too, because only the host knew which of those were replaced.
+func (n Edit) forgetGroup(group *InitiatorGroup) {
 	if !n.Catalog.Supports(change.OwnedDisks) {
 		return
 	}
-	for disk := range n.guards.All() {
-		n.forgetAt(disk, &InitiatorGroup{Name: name})
+	without := func(g *Guard) *Guard {
+		gone := &InitiatorGroup{Name: group.Name}
+		for _, u := range g.Users {
+			if u.User == group.Name && len(group.Secret.Replaced()) > 0 {
+				gone.Initiators = append(gone.Initiators, u.Who)
+			}
+		}
+		return g.without(gone)
 	}
-	n.editFormer(func(_ uuid.ID, x FormerExport) FormerExport {
-		return FormerExport{x.Export, x.Guard.without(&InitiatorGroup{Name: name})}
-	})
+	for disk, g := range n.guards.All() {
+		n.guards.Set(disk, without(g))
+	}
+	n.editFormer(func(_ uuid.ID, x FormerExport) FormerExport { return FormerExport{x.Export, without(x.Guard)} })
 }
 
 // forgetAt removes a host from the stored rules of a disk that it has lost. A clone of the disk would otherwise go to that host.

@@ -135,8 +135,8 @@ func (n Edit) deleteGroup(name string) error {
 		return change.Refuse(change.ErrInUse, groupThing(name), targetThing(users[0].Name)+" uses it",
 			"first remove the group from that target's access list, masks and CHAP accounts; `petal host group list` shows all targets that use it")
 	}
+	n.forgetGroup(n.groups.Get(name))
 	n.groups.Remove(name)
-	n.forgetGroup(name)
 	n.Log("target.group-deleted", change.AboutName("group", name), "deleted initiator group %s", name)
 	return nil
 }

@@ -189,7 +189,9 @@ func (s *Rules) CheckSoleWriter(host *InitiatorGroup, d *disks.Disk, target stri
 		t := s.targets.Get(x.Target)
 		l := t.LUNs[slices.IndexFunc(t.LUNs, func(l LUN) bool { return l.Number == x.LUN })]
 		names, anyone := t.UsersOf(l, host)
-		names = slices.DeleteFunc(s.Admitted(t, names), func(name string) bool { return len(host.without(s.Initiators(name))) == 0 })
+		names = slices.DeleteFunc(s.Admitted(t, names), func(name string) bool {
+			return s.HostNamed(name) == nil && len(host.without(s.Initiators(name))) == 0 // two hosts with one initiator name may be clones
+		})
 		others := change.SomeOf(names)
 		if anyone && (x.Target != target || t.NeedsCHAP()) { // otherwise admitHost closes it to all others
 			others = "the initiators of " + targetThing(t.Name)

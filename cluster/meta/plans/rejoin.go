@@ -32,13 +32,26 @@ func (n Edit) RejoinPlans(id uuid.ID) {
 		default:
 			what, err = "its replication", n.rejoinReplication(d, f.replication, now.replication)
 		}
-		if err != nil {
+		if err == nil && f.isStrongerThan(now) {
+			n.Log(ProtectionReduced, disks.AboutDisk(d), "disk %s has returned from the trash with %s, now with a longer interval or weaker locks", d.Name, what)
+		} else if err != nil {
 			n.Log(ProtectionReduced, disks.AboutDisk(d), "disk %s has returned from the trash without %s: %v", d.Name, what, err)
 		} else {
 			n.Log("trash.plan-resumed", disks.AboutDisk(d), "disk %s has returned from the trash with %s", d.Name, what)
 		}
 	}
 	n.ForgetPlans(id)
+}
+
+// isStrongerThan reports whether the plan ran more often, or locked more, than the one that continues it.
+func (f formerPlan) isStrongerThan(now formerPlan) bool {
+	switch {
+	case now.schedule != nil:
+		return now.schedule.Every > f.schedule.Every || now.schedule.Lock < f.schedule.Lock
+	case now.backups != nil:
+		return now.backups.Every > f.backups.Every || f.backups.Lock && !now.backups.Lock
+	}
+	return now.replication != nil && now.replication.Every > f.replication.Every
 }
 
 func refuseRejoin(format string, args ...any) error {
@@ -112,6 +125,7 @@ func (n Edit) rejoinReplication(d *disks.Disk, former, now *Replication) error {
 	}
 	x := now.with(former, d.ID)
 	x.Bases = n.cutsAmong(slices.Concat(x.Bases, former.Bases), x.Disks...)
+	x.Uncounted = x.Uncounted || x.Keep < former.Keep // a shorter retention must not delete the replica's snapshots at once
 	name := x.Names[len(x.Names)-1]
 	for _, other := range n.replications.All() {
 		if overlap(other.To, x.To) && slices.Contains(other.Names, name) {

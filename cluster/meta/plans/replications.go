@@ -108,7 +108,7 @@ func (n Edit) setReplication(c *metapb.Replication) error {
 		}
 		if d.Replica && x.Every > 0 {
 			return change.Refuse(change.ErrInvalid, disks.DiskThing(d.Name), "it is a replica, so petal cannot create snapshots of it",
-				"omit --every; petal then forwards the snapshots that the replica receives")
+				"give --every 0; petal then forwards the snapshots that the replica receives")
 		}
 		old := n.Replication(id)
 		if old == nil {
