@@ -101,7 +101,8 @@ func (x *Targets) Inheritable(g *exports.Guard) (*grant.Rules, error) {
 }
 
 func (x *Targets) decryptGuard(g *exports.Guard) (*grant.Rules, error) {
-	out := &grant.Rules{Initiators: g.ACL, Accounts: map[string]grant.Account{}, Subnets: g.Subnets, Nodes: g.Nodes, PortalGroups: g.PortalGroups, Closed: g.Closed}
+	out := &grant.Rules{Initiators: g.ACL, Accounts: map[string]grant.Account{}, Subnets: g.Subnets,
+		Nodes: g.Nodes, PortalGroups: g.PortalGroups, Closed: g.Closed}
 	for _, u := range append([]exports.CHAPUser{{CHAP: g.CHAP}}, g.Users...) {
 		account, err := x.DecryptCHAPUser(g.Name, u)
 		if err != nil {

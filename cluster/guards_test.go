@@ -29,7 +29,8 @@ func storedGuard(t *testing.T) {
 	shared, own := grant.Account{User: "shared", Secret: "secret of the group"}, grant.Account{User: "own", Secret: "secret of a"}
 	own.MutualUser, own.MutualSecret = "target", "secret of the target"
 	subnets := []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}
-	want := &grant.Rules{Initiators: []string{"hosts"}, Accounts: map[string]grant.Account{"hosts": shared, a: own}, Subnets: subnets, PortalGroups: []uint16{2}}
+	want := &grant.Rules{Initiators: []string{"hosts"}, Accounts: map[string]grant.Account{"hosts": shared, a: own},
+		Subnets: subnets, PortalGroups: []uint16{2}}
 	if err := n.Targets.StoreGuard(t.Context(), d.ID, want); err != nil {
 		t.Fatal(err)
 	}
@@ -58,7 +59,8 @@ func storedGuard(t *testing.T) {
 	if err := n.Submit(t.Context(), &metapb.ChangeGroup{Name: "hosts", Add: []string{a, b}}); err != nil {
 		t.Fatal(err)
 	}
-	if got := Portable(n.State(), want); !got.Equal(&grant.Rules{Initiators: []string{a, b}, Accounts: map[string]grant.Account{a: own, b: shared}, Subnets: subnets}) {
+	portable := &grant.Rules{Initiators: []string{a, b}, Accounts: map[string]grant.Account{a: own, b: shared}, Subnets: subnets}
+	if got := Portable(n.State(), want); !got.Equal(portable) {
 		t.Errorf("in another cluster: %+v", got)
 	}
 	var many []string

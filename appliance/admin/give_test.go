@@ -331,7 +331,8 @@ func TestNothingIsOpenByDefault(t *testing.T) {
 		}
 	}
 	x.check()
-	if got := x.reached(x.admit.DefaultTarget("open"), "iqn.2026-11.host:stranger", "", ""); !slices.Equal(slices.Collect(maps.Values(got)), []*siteDisk{open}) {
+	got := x.reached(x.admit.DefaultTarget("open"), "iqn.2026-11.host:stranger", "", "")
+	if !slices.Equal(slices.Collect(maps.Values(got)), []*siteDisk{open}) {
 		t.Errorf("a stranger sees %v at the target of the open disk", got)
 	}
 }

@@ -4,14 +4,17 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -35,6 +38,7 @@ import (
 //	login IQN      log an initiator in; it reconnects if it loses its connection
 //	logout
 //	luns IQN HOST [USER SECRET]  print the LUNs of the initiator iqn.2026-11.host:HOST; with !, why it is refused
+//	secret HOST VAR  set VAR to the CHAP secret of a host
 //	wwid IQN       print the NAA name that an initiator reads from LUN 0
 //	put FILE IQN   an initiator writes FILE, and zeros up to 4 KiB, to the beginning of LUN 0
 //	get IQN        print the text at the beginning of LUN 0
@@ -59,7 +63,7 @@ func TestScripts(t *testing.T) {
 		},
 		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){
 			"start": cmdStart, "halt": cmdStop(syscall.SIGTERM), "crash": cmdStop(syscall.SIGKILL),
-			"luns": cmdLUNs, "login": cmdLogin, "logout": cmdLogout, "put": cmdPut, "get": cmdGet, "wwid": cmdWWID,
+			"luns": cmdLUNs, "secret": cmdSecret, "login": cmdLogin, "logout": cmdLogout, "put": cmdPut, "get": cmdGet, "wwid": cmdWWID,
 			"corrupt": cmdCorrupt, "newer": cmdNewer, "occupy": cmdOccupy, "status": cmdStatus, "backup": cmdBackUp, "flip": cmdFlip,
 		}})
 }
@@ -148,6 +152,17 @@ func cmdStop(sig syscall.Signal) func(*testscript.TestScript, bool, []string) {
 			ts.Fatalf("petal node serve ended with %s", n.cmd.ProcessState)
 		}
 	}
+}
+
+func cmdSecret(ts *testscript.TestScript, neg bool, args []string) {
+	ts.Check(ts.Exec("petal", "host", "script", args[0], "--json"))
+	var script api.HostScript
+	ts.Check(json.Unmarshal([]byte(ts.ReadFile("stdout")), &script))
+	secrets := slices.Compact(slices.Sorted(maps.Values(script.Secrets)))
+	if len(secrets) != 1 {
+		ts.Fatalf("host %s has %d secrets", args[0], len(secrets))
+	}
+	ts.Setenv(args[1], secrets[0])
 }
 
 func cmdLogin(ts *testscript.TestScript, neg bool, args []string) {

@@ -50,7 +50,8 @@ func TestProxmoxTasks(t *testing.T) {
 		}
 		defer s.Close()
 		const (
-			here  = `require File::Path; File::Path::make_path("$dir/host/etc/pve/local/qemu-server"); spew("$dir/host/etc/pve/local/qemu-server/600.conf", '');`
+			here = `require File::Path; File::Path::make_path("$dir/host/etc/pve/local/qemu-server");
+				spew("$dir/host/etc/pve/local/qemu-server/600.conf", '');`
 			start = `activate_volumes([$disks[0]]); is(0 + !!petal(qw(disk show), disk_of($disks[0]))->{chap}, %d, '%s');
 				unlink("$dir/host/etc/pve/local/qemu-server/600.conf"); deactivate_volumes([$disks[0]]);`
 		)

@@ -45,7 +45,8 @@ func TestPrefixToken(t *testing.T) {
 	s := startSite(t)
 	const iqn = "iqn.2026-11.petal:"
 	for _, command := range []string{"disk create secret --open --size 1MiB", "snapshot create secret --name gold",
-		"snapshot clone secret@gold pve.clone --open", "disk create pve.moved --open --size 1MiB", "disk rename pve.moved secret2", // its target keeps the prefix
+		"snapshot clone secret@gold pve.clone --open", "disk create pve.moved --open --size 1MiB",
+		"disk rename pve.moved secret2", // its target keeps the prefix
 		"disk create pve.guest --open --size 1MiB --target " + iqn + "secret", "target group add secret-hosts iqn.2026-11.host:a",
 		"snapshot schedule set pve.both secret,pve.clone --every 1d --keep-daily 1"} {
 		s.do(command)

@@ -55,7 +55,7 @@ func refuseAndQuote(w http.ResponseWriter, r *http.Request) {
 }
 
 // roles lists the roles that a token can have, from the lowest to the highest.
-var roles = []api.Role{api.Viewer, api.Operator, api.Admin}
+var roles = []api.Role{api.Viewer, api.Creator, api.Operator, api.Admin}
 
 // testRoute is an operation as /openapi.json describes it.
 type testRoute struct {

@@ -32,12 +32,14 @@ func (n Edit) RejoinPlans(id uuid.ID) {
 		default:
 			what, err = "its replication", n.rejoinReplication(d, f.replication, now.replication)
 		}
-		if err == nil && f.isStrongerThan(now) {
-			n.Log(ProtectionReduced, disks.AboutDisk(d), "disk %s has returned from the trash with %s, now with a longer interval or weaker locks", d.Name, what)
-		} else if err != nil {
-			n.Log(ProtectionReduced, disks.AboutDisk(d), "disk %s has returned from the trash without %s: %v", d.Name, what, err)
-		} else {
-			n.Log("trash.plan-resumed", disks.AboutDisk(d), "disk %s has returned from the trash with %s", d.Name, what)
+		about, returned := disks.AboutDisk(d), "disk "+d.Name+" has returned from the trash"
+		switch {
+		case err != nil:
+			n.Log(ProtectionReduced, about, "%s without %s: %v", returned, what, err)
+		case f.isStrongerThan(now):
+			n.Log(ProtectionReduced, about, "%s with %s, now with a longer interval or weaker locks", returned, what)
+		default:
+			n.Log("trash.plan-resumed", about, "%s with %s", returned, what)
 		}
 	}
 	n.ForgetPlans(id)
