@@ -33,6 +33,7 @@ var (
 	repeats    = flag.Int("repeats", 10, "of each call in csi-sanity's tests of idempotence")
 	cycles     = flag.Int("cycles", 3, "of TestGuestCycles")
 	paths      = flag.Int("paths", 3, "that each volume has to get")
+	turn       = flag.String("turn", "", "named pipe through which TestGuestUpgrade and its caller take turns")
 )
 
 func TestGuestSanity(t *testing.T) {
@@ -214,6 +215,36 @@ func TestGuestGrow(t *testing.T) {
 			c.delete(p.volume)
 		})
 	}
+}
+
+// TestGuestUpgrade starts a pod with the driver of 0.4, and waits while its caller upgrades the cluster and the driver.
+func TestGuestUpgrade(t *testing.T) {
+	c := connect(t, *socket)
+	p := c.start(c.create("upgraded", 16*mib, "", nil), "ext4")
+	data := p.write(true)
+	c.ok(nil, os.WriteFile(*turn, nil, 0))
+	c.ok(os.ReadFile(*turn))
+	p.verify(data)
+
+	// Kubernetes repeats its calls, now with the machine's new ID.
+	c = connect(t, *socket)
+	again := c.newPod(p.volume, p.use, nil)
+	if again.node == p.node || again.published[chapKey] != "false" {
+		t.Errorf("the volume in use is published to %s as %v", again.node, again.published)
+	}
+	c.ok(again.stage())
+	c.ok(again.mount(false))
+	data = again.write(true)
+	again.stop()
+
+	p = c.start(p.volume, "ext4")
+	p.verify(data)
+	users, _ := exec.Command("bash", "-c", "cat /sys/class/iscsi_session/*/username").Output()
+	if want := strings.Repeat(Name+"\n", *paths); string(users) != want {
+		t.Errorf("the sessions have the users %q", users)
+	}
+	p.stop()
+	c.delete(p.volume)
 }
 
 // TestGuestLatePath checks that the node service adds a missing path.

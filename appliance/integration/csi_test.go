@@ -23,13 +23,31 @@ type csiHost struct {
 
 const csiLimit = 3 * time.Hour // for one run of those tests
 
+// csiDriver is the command of the driver in a guest. The chart gives it a secret too.
+const csiDriver = "/run/csi/petal-csi --chap-file /run/chap"
+
 func startCSI(t *testing.T) csiHost {
 	t.Helper()
-	root, dir := needGuests(t), t.TempDir()
+	root := needGuests(t)
+	h := newCSIHost(t, startDemo(t, t.TempDir(), "--nodes", "3", "--size", "16MiB", "--scale", "5"), root, 1)
+	h.startDriver(t, csiDriver)
+	return h
+}
+
+// startDriver leaves the driver's process ID in the guest's variable $driver.
+func (h csiHost) startDriver(t *testing.T, command string) {
+	t.Helper()
+	h.must(t, fmt.Sprintf(`%s --socket /run/csi.sock --nodes %s --token-file /run/csi/token --topology \
+			--state /run/notes --host-root /proc/1/root --site rack-1 >>/run/csi.log 2>&1 & driver=$!
+		await test -S /run/csi.sock`, command, h.cluster.apiAddresses()))
+}
+
+func newCSIHost(t *testing.T, d *demo, root string, number int) csiHost {
+	t.Helper()
+	dir := t.TempDir()
 	testenv.Need(t, testenv.CSIModules)
 	must(t, csiLimit, "go", "-C", "../csi", "build", "-trimpath", "-o", dir, "./cmd/petal-csi")
 	must(t, csiLimit, "go", "-C", "../csi", "test", "-trimpath", "-vet=off", "-tags", "guest", "-c", "-o", dir)
-	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "16MiB", "--scale", "5")
 	access, err := d.clientOf(1).CreateAccess(context.Background(), api.NewAccess{Name: "kubernetes", Role: api.Operator})
 	if err == nil {
 		err = os.WriteFile(filepath.Join(dir, "token"), []byte(access.Token), 0o600)
@@ -37,13 +55,9 @@ func startCSI(t *testing.T) csiHost {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := csiHost{startGuest(t, root, 1), d}
+	h := csiHost{startGuest(t, root, number), d}
 	h.startMultipath(t)
-	h.must(t, fmt.Sprintf(`
-		mkdir /run/csi && mount -t hostfs -o ro,%s none /run/csi || return
-		/run/csi/petal-csi --socket /run/csi.sock --nodes %s --token-file /run/csi/token --topology \
-			--state /run/notes --host-root /proc/1/root --site rack-1 >/run/csi.log 2>&1 &
-		await test -S /run/csi.sock`, dir, strings.Join([]string{d.dashboard(1), d.dashboard(2), d.dashboard(3)}, ",")))
+	h.must(t, "mkdir /run/csi && mount -t hostfs -o ro,"+dir+" none /run/csi && echo secret-of-chart >/run/chap")
 	t.Cleanup(func() {
 		if t.Failed() {
 			_, out, _ := h.do("grep -v 'msg=done' /run/csi.log | tail -30; multipath -ll; iscsiadm -m session", time.Minute)

@@ -28,17 +28,22 @@ mkdir -p /run/udev/rules.d; cp /run/tree/packaging/petal.rules /run/udev/rules.d
 pve() { /run/usr/bin/perl -T $libraries -I$tests -I/run/tree/packaging/proxmox $tests/pve.pl /run/pve "$(cat)"; }
 `
 
+func startProxmoxHost(t *testing.T, root string, number int) proxmoxHost {
+	tree, _ := filepath.Abs("../..")
+	libraries := must(t, runLimit, "perl", "-MConfig", "-e", `print map { " -I/run" . Cwd::realpath($_) } @Config{qw(archlib privlib)}`, "-MCwd")
+	h := proxmoxHost{startGuest(t, root, number), t}
+	h.must(t, fmt.Sprintf("tree=%q binary=%q libraries=%q\n%s", tree, binary, libraries, proxmoxSetup))
+	h.startMultipath(t)
+	return h
+}
+
 // startProxmox starts a cluster and two hosts that have the storage "fast".
 func startProxmox(t *testing.T) (d *demo, a, b proxmoxHost) {
 	testenv.Long(t)
 	root := needGuests(t)
 	d, token := startProxmoxCluster(t, "--scale", "5")
-	tree, _ := filepath.Abs("../..")
-	libraries := must(t, runLimit, "perl", "-MConfig", "-e", `print map { " -I/run" . Cwd::realpath($_) } @Config{qw(archlib privlib)}`, "-MCwd")
 	start := func(number int, more string) proxmoxHost {
-		h := proxmoxHost{startGuest(t, root, number), t}
-		h.must(t, fmt.Sprintf("tree=%q binary=%q libraries=%q\n%s", tree, binary, libraries, proxmoxSetup))
-		h.startMultipath(t)
+		h := startProxmoxHost(t, root, number)
 		h.task(fmt.Sprintf(`add_storage('fast', 'petal-nodes' => '%s', 'petal-token' => '%s', %s)`, d.apiAddresses(), token, more))
 		return h
 	}
@@ -256,7 +261,7 @@ func TestProxmoxHosts(t *testing.T) {
 	a.task(poll + `ok(!-e path($disk))`)
 	b.task(`volume_snapshot_rollback($disk, 'two'); vdisk_free($disk)`)
 
-	// A disk returns from the trash without a target. It then starts without the API, and its partitions stay the guest's.
+	// A disk returns from the trash. It then starts without the API, and its partitions stay the guest's.
 	trash := strings.Fields(d.well("trash", "list"))
 	for i := len(trash) - 1; i >= 0; i-- {
 		if strings.HasPrefix(trash[i], "pve-fast.vm-100-disk-0~") {

@@ -149,6 +149,20 @@ func TestShorterRetentionWaitsForReturnedDisk(t *testing.T) {
 	}
 }
 
+// TestReturnToWeakerPlan checks that a disk alerts if its replication has become rarer meanwhile, and that its replica's
+// snapshots are counted before a shorter retention applies.
+func TestReturnToWeakerPlan(t *testing.T) {
+	s := With(t, withAllPlans(t), trashCmd("a"))
+	x := *s.Replication(s.Disk("b").ID)
+	x.Every, x.Keep = 2*time.Hour, 2
+	s = elapse(t, OnTime(t, s, meta.Command(x.Command())), disks.WeakeningDelay)
+	alerts := countEvents(s, plans.ProtectionReduced)
+	s = OnTime(t, s, untrashCmd(s, "a", "a"))
+	if got, now := countEvents(s, plans.ProtectionReduced)-alerts, s.Replication(s.Disk("a").ID); got != 1 || !now.Uncounted {
+		t.Errorf("%d alerts, and the replication is %+v", got, now)
+	}
+}
+
 // TestReturnedDiskKeepsItsBase checks that the last snapshot that a disk shares with its replica stays, although the
 // replication has advanced without the disk.
 func TestReturnedDiskKeepsItsBase(t *testing.T) {
