@@ -18,6 +18,7 @@ const testDiskSize = 1 << 20
 // serviceWithHosts returns a lone node whose hosts web1 and web2 have the disks one and two, each with the snapshot s.
 func serviceWithHosts(t *testing.T) *core {
 	a, ctx, must := loneService(t), t.Context(), succeeds(t)
+	a.node.Sessions.Serve(func() map[string]int { return nil }, func(string) []string { return nil })
 	must(a.api.SetTrash(ctx, api.TrashChange{Keep: 3600}))
 	for host, disk := range map[string]string{"web1": "one", "web2": "two"} {
 		must(a.api.AddHost(ctx, api.NewHost{Name: host, System: api.Linux, Initiators: []string{"iqn.2026-11.com.example:" + host}}))

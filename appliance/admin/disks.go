@@ -80,7 +80,7 @@ func (a diskService) describeDisk(ctx context.Context, state *meta.State, d *dis
 		Health: facts.Of(d), Earlier: facts.Earlier(d, snapshots), Exports: []api.Export{}, URLs: []string{},
 		Snapshots: len(snapshots), SnapshotsLeft: state.SnapshotsLeft(d), Replica: d.Replica, Sender: d.Sender,
 		Part: disks.IsPart(d.Name), Stale: state.Stale(d), Copy: describeCopy(state, d), CopiedTo: copiedTo(state, d)}
-	out.Labels = describeLabels(d.Labels)
+	out.Labels = transfer.LabelsOf(d.Labels)
 	out.Footprint, out.InSnapshots = sizes.of(d)
 	out.Hosts, out.Open, out.CHAP = access.Audience(state, d)
 	// The name of an initiator may be all that protects the other disks of a foreign target.
@@ -91,7 +91,7 @@ func (a diskService) describeDisk(ctx context.Context, state *meta.State, d *dis
 	out.From, out.Clone = originOf(state, d)
 	out.Home, out.ActingHome = describeHome(state, d)
 	out.Class, out.SealedClass = describeClasses(state.PlacementOf(d.Family).Classes)
-	out.Limits, out.OffloadByMap, out.StoredAccess = describeLimits(d.Limits), d.ByMap, access.StoredRules(a.node, state, d)
+	out.Limits, out.OffloadByMap, out.StoredAccess = transfer.LimitsOf(d.Limits), d.ByMap, access.StoredRules(a.node, state, d)
 	for _, x := range state.Exports(d.ID) {
 		out.Exports = append(out.Exports, api.Export{Target: x.Target, LUN: x.LUN})
 		for _, address := range export.Addresses(state.Node(a.node.Self())) {
@@ -300,13 +300,6 @@ func (a diskService) DeleteDisk(ctx context.Context, name string, o api.DeleteDi
 	}
 	a.api.trash.warnTrashed(ctx, before, d.ID)
 	return a.admit.DropDefaultTarget(ctx, name)
-}
-
-func describeLimits(l disks.Limits) *api.Limits {
-	if l == (disks.Limits{}) {
-		return nil
-	}
-	return &api.Limits{IOPS: l.IOPS, Bandwidth: l.Bandwidth, Burst: uint64(l.Burst / time.Second)}
 }
 
 func limitsChange(c *api.LimitsChange) *cluster.LimitsChange {

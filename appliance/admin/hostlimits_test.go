@@ -37,14 +37,17 @@ func TestUnusableDisks(t *testing.T) {
 	refused(c.CreateDisk(ctx, api.NewDisk{Name: "new", Size: 64<<40 + 1<<20, Initiators: esx.Initiators}))
 
 	must(c.CreateDisk(ctx, api.NewDisk{Name: "good", Size: 1 << 20, Initiators: forESX}))
-	must(c.CreateDisk(ctx, api.NewDisk{Name: "open", Size: 1 << 20, BlockSize: 4096}))
+	must(c.CreateDisk(ctx, api.NewDisk{Name: "open", Size: 1 << 20, BlockSize: 4096, Open: true}))
 	if strings.Contains(warnings, "ESXi") {
 		t.Errorf("the warnings are %q", warnings)
 	}
 	must(c.SetACL(ctx, a.admit.DefaultTarget("open"), forESX))
 	warned("esx", "disk open, because it has blocks of 4096 bytes")
 	must(c.Hosts().Change(ctx, "esx", api.HostChange{AddDisks: []string{"open"}})) // it has the disk already
-	must(c.ChangeDisk(ctx, "good", api.DiskChange{WriteBack: new(true)}))
+	if _, err := c.ChangeDisk(ctx, "good", api.DiskChange{WriteBack: new(true)}); err == nil || !strings.Contains(err.Error(), "sends no flushes") {
+		t.Errorf("write-back for ESXi: %v", err)
+	}
+	must(c.ChangeDisk(ctx, "good", api.DiskChange{WriteBack: new(true), Force: true}))
 	warned("esx", "disk good is write-back")
 	must(c.ChangeDisk(ctx, "good", api.DiskChange{Size: new(uint64(64<<40 + 1<<20))}))
 	warned("esx", "disk good, because it is larger than 64 TiB")

@@ -9,18 +9,6 @@ import (
 	"petal/appliance/api"
 )
 
-// describeLabels converts labels of the form "key=value" to a map. The result is nil if there are none.
-func describeLabels(labels []string) (out map[string]string) {
-	for _, l := range labels {
-		if out == nil {
-			out = map[string]string{}
-		}
-		key, value, _ := strings.Cut(l, "=")
-		out[key] = value
-	}
-	return out
-}
-
 // storedLabels converts the labels of a request to the form "key=value", which the cluster checks further.
 func storedLabels(labels map[string]string) (out []string, _ error) {
 	keys := slices.Sorted(maps.Keys(labels))

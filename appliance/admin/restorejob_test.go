@@ -152,21 +152,22 @@ func TestAccessToRestoredDisks(t *testing.T) {
 	r.must(r.api.ChangeHost(ctx, "b", api.HostChange{AddDisks: []string{"moved"}}))
 	r.must(r.api.ChangeDisk(ctx, "taken", api.DiskChange{Name: new("renamed")}))
 	r.start("late") // its target appears during the restore
-	r.must(r.api.CreateDisk(ctx, api.NewDisk{Name: "other", Size: 1 << 20, Target: r.admit.DefaultTarget("late")}))
+	r.must(r.api.CreateDisk(ctx, api.NewDisk{Name: "other", Size: 1 << 20, Target: r.admit.DefaultTarget("late"), Open: true}))
 	r.must(r.api.CreateTarget(ctx, r.admit.DefaultTarget("open")))
 	r.must(r.api.SetACL(ctx, r.admit.DefaultTarget("open"), []string{"iqn.2026-11.host:other"}))
-	if _, err := r.api.StartRestore(ctx, r.request("open")); !api.IsKind(err, api.Exists) {
-		t.Errorf("a restore to a target without CHAP: %v", err)
-	}
+	r.start("open")
 	r.start("plain")
 	r.runJob()
 	for name, want := range map[string]struct {
 		text  string
 		given bool
-	}{"moved": {}, "taken": {"host a does not have the disk", false}, "late": {"has other disks", false}, "plain": {"", true}} {
+	}{"moved": {}, "taken": {"host a does not have the disk", false}, "late": {"", true}, "open": {"", true}, "plain": {"", true}} {
 		x, given := r.awaitOutcome(name), false
 		for _, l := range r.node.State().LUNsOfHost("a") {
 			given = given || l.Disk == x.Disk
+			if l.Target.Name == r.admit.DefaultTarget("late") || l.Target.Name == r.admit.DefaultTarget("open") {
+				t.Errorf("the host has a disk in target %s, which has no CHAP", l.Target.Name)
+			}
 		}
 		if x.Phase != plans.RestoreDone || given != want.given || !strings.Contains(x.Error, want.text) || want.text == "" && x.Error != "" {
 			t.Errorf("%s: %+v; the host has it: %t", name, x.RestoreStatus, given)
@@ -178,8 +179,8 @@ func TestAccessToRestoredDisks(t *testing.T) {
 func TestNewDiskInTakenTarget(t *testing.T) {
 	testenv.PastLoss(t)
 	r, ctx := newRestoreRig(t), t.Context()
-	r.must(r.api.CreateDisk(ctx, api.NewDisk{Name: "other", Size: 1 << 20}))
-	r.must(r.api.CreateDisk(ctx, api.NewDisk{Name: "new", Size: 1 << 20, Target: r.admit.DefaultTarget("other")}))
+	r.must(r.api.CreateDisk(ctx, api.NewDisk{Name: "other", Size: 1 << 20, Open: true}))
+	r.must(r.api.CreateDisk(ctx, api.NewDisk{Name: "new", Size: 1 << 20, Target: r.admit.DefaultTarget("other"), Open: true}))
 	_, err := r.api.ChangeHost(ctx, "a", api.HostChange{AddDisks: []string{"new"}, RequireCHAP: []string{"new"}, Force: true})
 	if given := r.node.State().LUNsOfHost("a"); len(given) > 0 || err == nil || !strings.Contains(err.Error(), "without CHAP") {
 		t.Errorf("the host has %v; the error is %v", given, err)

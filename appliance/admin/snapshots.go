@@ -119,7 +119,7 @@ func (a snapshots) describeSnapshot(t tree, d *disks.Disk, s *disks.Snapshot) ap
 	if s.Locked() {
 		out.LockedUntil = new(t.state.ExpectedEnd(s.Lock, a.node.Now()))
 	}
-	maps.Copy(out.Labels, describeLabels(s.Labels))
+	maps.Copy(out.Labels, transfer.LabelsOf(s.Labels))
 	return out
 }
 

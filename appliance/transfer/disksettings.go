@@ -20,7 +20,7 @@ func SettingsOf(s *meta.State, d *disks.Disk) api.RestoredDisk {
 		g = s.PlacementOf(next.Family)
 	}
 	out := api.RestoredDisk{Name: d.Name, ID: meta.UUID(d.ID), Scheme: g.Scheme.String(), Class: string(g.Classes.Copies),
-		Labels: labelsOf(d.Labels), Limits: limitsOf(d.Limits), WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, OffloadByMap: d.ByMap}
+		Labels: LabelsOf(d.Labels), Limits: LimitsOf(d.Limits), WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, OffloadByMap: d.ByMap}
 	if g.Classes.Tiered() {
 		out.Class, out.SealedClass = g.Classes.Copies.String(), g.Classes.Shards.String()
 	}
@@ -30,7 +30,8 @@ func SettingsOf(s *meta.State, d *disks.Disk) api.RestoredDisk {
 	return out
 }
 
-func labelsOf(stored []string) (labels map[string]string) {
+// LabelsOf converts labels of the form "key=value" to those of the API. It returns nil if there are none.
+func LabelsOf(stored []string) (labels map[string]string) {
 	for _, label := range stored {
 		if labels == nil {
 			labels = map[string]string{}
@@ -41,7 +42,8 @@ func labelsOf(stored []string) (labels map[string]string) {
 	return labels
 }
 
-func limitsOf(l disks.Limits) *api.Limits {
+// LimitsOf converts limits to those of the API. It returns nil if there are none.
+func LimitsOf(l disks.Limits) *api.Limits {
 	if l == (disks.Limits{}) {
 		return nil
 	}

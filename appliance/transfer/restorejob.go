@@ -367,7 +367,7 @@ func (a *restoring) openChain(store *backup.Store, key backup.Key) (*backup.Chai
 
 func restoredDisk(x *plans.Restore) api.RestoredDisk {
 	return api.RestoredDisk{Name: x.Name, ID: meta.UUID(x.Disk), Scheme: x.Scheme, Class: x.Class, SealedClass: x.SealedClass, Home: x.Home,
-		Labels: labelsOf(x.Labels), Limits: limitsOf(x.Limits), WriteBack: x.WriteBack, ReadOnly: x.ReadOnly, OffloadByMap: x.ByMap}
+		Labels: LabelsOf(x.Labels), Limits: LimitsOf(x.Limits), WriteBack: x.WriteBack, ReadOnly: x.ReadOnly, OffloadByMap: x.ByMap}
 }
 
 // describeLoss describes what a restored disk lacks, and returns the ranges to record. If there are too many, the last one
