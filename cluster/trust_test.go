@@ -45,7 +45,7 @@ func TestRemovedNodeKnowsNothing(t *testing.T) {
 		}
 	}
 	account(before)
-	mutual := grant.Account{"h", "secret of the host", "t", "secret of the target"}
+	mutual := grant.Account{User: "h", Secret: "secret of the host", MutualUser: "t", MutualSecret: "secret of the target"}
 	if err := errors.Join(one.Targets.SetCHAPUser(ctx, before, "iqn.2026-11.host:a", mutual), one.Targets.SetCHAP(ctx, "", mutual)); err != nil {
 		t.Fatal(err)
 	}
