@@ -26,6 +26,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/target/initiator"
+	"petal/target/iscsi"
 	"petal/tools/testenv"
 )
 
@@ -35,7 +36,7 @@ import (
 //	start DIR      start a node in DIR at $PORT, with the log DIR.log, and set PETAL_ADMIN
 //	halt DIR       SIGTERM, and wait
 //	crash DIR      SIGKILL, and wait
-//	login IQN      log an initiator in; it reconnects if it loses its connection
+//	login IQN      log an initiator in, always with the same ISID; it reconnects if it loses its connection
 //	logout
 //	luns IQN HOST [USER SECRET]  print the LUNs of the initiator iqn.2026-11.host:HOST; with !, why it is refused
 //	secret HOST VAR  set VAR to the CHAP secret of a host
@@ -167,7 +168,7 @@ func cmdSecret(ts *testscript.TestScript, neg bool, args []string) {
 
 func cmdLogin(ts *testscript.TestScript, neg bool, args []string) {
 	s, err := initiator.Dial(context.Background(), initiator.URL{Host: "127.0.0.1:" + ts.Getenv("PORT"), Target: args[0]},
-		initiator.Options{Name: "iqn.2026-11.petal:script", Reconnect: time.Minute})
+		initiator.Options{Name: "iqn.2026-11.petal:script", ISID: iscsi.ISID{0x80, 1}, Reconnect: time.Minute})
 	ts.Check(err)
 	of(ts).session = s
 	ts.Defer(s.Close)
