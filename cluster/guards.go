@@ -58,15 +58,11 @@ func Portable(s *meta.State, g *grant.Rules) *grant.Rules {
 	if g == nil || !g.Closed && len(g.Initiators)+len(g.Accounts)+len(g.Subnets) == 0 {
 		return nil
 	}
-	out := &grant.Rules{Initiators: s.Initiators(g.Initiators...), Accounts: map[string]grant.Account{}, Subnets: g.Subnets,
-		Replaced: slices.Clone(g.Replaced)}
+	out := &grant.Rules{Initiators: s.Initiators(g.Initiators...), Accounts: map[string]grant.Account{}, Subnets: g.Subnets}
 	for _, who := range slices.Sorted(maps.Keys(g.Accounts)) {
 		if !exports.IsGroupName(who) {
 			out.Accounts[who] = g.Accounts[who] // an initiator's own account takes precedence
 			continue
-		}
-		if host := s.HostNamed(who); host != nil {
-			out.Replaced = append(out.Replaced, host.Secret.Replaced()...)
 		}
 		for _, member := range s.Initiators(who) {
 			if _, has := out.Accounts[member]; !has {
@@ -76,9 +72,8 @@ func Portable(s *meta.State, g *grant.Rules) *grant.Rules {
 	}
 	emptied := len(g.Initiators) > 0 && len(out.Initiators) == 0 || len(g.Accounts) > 0 && len(out.Accounts) == 0
 	if g.Closed || emptied || len(out.Initiators) > exports.MaxACL || len(out.Accounts) > exports.MaxUsers {
-		out = &grant.Rules{Closed: true, Replaced: out.Replaced}
+		return &grant.Rules{Closed: true}
 	}
-	out.Replaced = out.Replaced[:min(len(out.Replaced), grant.MaxReplaced)]
 	return out
 }
 
@@ -93,7 +88,6 @@ func (x *Targets) Inheritable(g *exports.Guard) (*grant.Rules, error) {
 	for _, u := range g.Users {
 		if stored, _ := x.decryptAccount(g.Name, u); stored != out.Accounts[u.Who] && !exports.IsGroupName(u.Who) {
 			delete(out.Accounts, u.Who)
-			out.Replaced = append(out.Replaced, grant.DigestOf(stored.Secret))
 			out.Closed = out.Closed || !g.Account(stored.User).Enabled() || g.CHAP.Enabled()
 		}
 	}

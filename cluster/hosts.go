@@ -103,7 +103,7 @@ func (x *Targets) replacedSecrets(s *meta.State, cmd *metapb.ChangeHost) []grant
 		}
 	})
 	others := slices.Collect(maps.Keys(ofOwner[false]))
-	return slices.AppendSeq(others[:min(len(others), grant.MaxReplaced)], maps.Keys(ofOwner[true]))
+	return slices.AppendSeq(others[:min(len(others), exports.MaxDigests)], maps.Keys(ofOwner[true]))
 }
 
 // ReplacerOf returns the host that has replaced the secret in the account of an initiator or a group, or "". The rules from a stream

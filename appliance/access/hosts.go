@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"reflect"
@@ -17,6 +18,7 @@ import (
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/exports"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/meta/plans"
 	"petal/cluster/phrase"
 )
 
@@ -112,7 +114,7 @@ func (a hosts) change(ctx context.Context, cmd *metapb.ChangeHost, c api.HostCha
 	}
 	a.warnAboutChange(ctx, before, cmd, c.AddDisks)
 	if cmd.NewSecret {
-		a.updateReplicas(ctx, before, cmd.Name)
+		a.admit.UpdateReplicas(ctx, a.node.State().Replications()...) // the host may have had any of their disks
 	}
 	return nil
 }
@@ -143,18 +145,20 @@ func (a hosts) writeThrough(ctx context.Context, s *meta.State, names []string) 
 	return nil
 }
 
-// updateReplicas starts a transfer of each replicated disk of a host, because only a transfer tells the other cluster of a new secret.
-func (a hosts) updateReplicas(ctx context.Context, s *meta.State, host string) {
-	started := map[meta.ID]bool{}
-	for _, l := range s.LUNsOfHost(host) {
-		x := s.Replication(l.Disk)
-		if x == nil || started[x.Disks[0]] {
+// UpdateReplicas starts a transfer of replications, because only a transfer tells the other cluster of a replaced secret. It skips
+// those that the caller's token does not reach, and all of them if no secret has ever been replaced.
+func (a Admission) UpdateReplicas(ctx context.Context, replications ...*plans.Replication) {
+	s, who := a.node.State(), server.CallerOf(ctx)
+	if len(s.ReplacedSecrets()) == 0 {
+		return
+	}
+	for _, x := range replications {
+		d := s.DiskByID(x.Disks[0])
+		if d == nil || d.Replica || who.Narrow() && !a.Scope(who).Includes(server.Disk, d.Name) {
 			continue
 		}
-		started[x.Disks[0]] = true
-		name := s.DiskByID(l.Disk).Name
-		if _, err := a.ReplicateNow(ctx, name); err != nil {
-			api.Warn(ctx, fmt.Sprintf("the replica of disk %s has the old secret until its next transfer, which could not be started now: %v", name, err))
+		if _, err := a.ReplicateNow(ctx, d.Name); err != nil {
+			api.Warn(ctx, fmt.Sprintf("the replica of disk %s may have a replaced secret until its next transfer, which cannot start now: %v", d.Name, err))
 		}
 	}
 }
@@ -212,6 +216,7 @@ func (a hosts) checkNobodyLockedOut(ctx context.Context, s *meta.State, cmd *met
 			return err
 		}
 	}
+	after, _ := s.Apply(meta.Command(&metapb.ChangeHost{Name: cmd.Name, Take: cmd.Take, Delete: cmd.Delete})) // the proposal reports an error
 	for _, x := range s.LUNsOfHost(cmd.Name) {
 		disk, losers := s.DiskByID(x.Disk).Name, cmd.Remove
 		if cmd.Delete || slices.Contains(cmd.Take, disk) {
@@ -224,8 +229,23 @@ func (a hosts) checkNobodyLockedOut(ctx context.Context, s *meta.State, cmd *met
 		if err := a.checkLogins(ctx, disk, x.Target.Name, loses, "unmount the disk on the host and log out first"); err != nil {
 			return err
 		}
+		if !slices.Contains(TargetsOf(after, x.Disk), x.Target.Name) {
+			if err := a.checkNoneAbsent(ctx, disk, x.Target.Name); err != nil {
+				return err
+			}
+		}
 	}
 	return nil
+}
+
+// checkNoneAbsent is checkTargetReleased for a disk that leaves a target in which other hosts may stay logged in.
+func (a hosts) checkNoneAbsent(ctx context.Context, disk, target string) error {
+	thing := fmt.Sprintf("disk %q", disk)
+	absent, err := a.checkUnused(ctx, thing, HarmOfRemoval, func(*meta.State) []string { return []string{target} })
+	if api.IsKind(err, api.InUse) { // checkLogins has judged the sessions
+		err = nil
+	}
+	return cmp.Or(err, absent.check(thing, harmOfUnmap, unmapping))
 }
 
 // checkLogins returns an error if an initiator that loses a disk is logged in to its target, or if a node does not answer.

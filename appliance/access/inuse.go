@@ -23,12 +23,27 @@ import (
 const (
 	HarmOfRemoval  = "hosts that use it then get I/O errors"
 	harmOfRollback = "a host that has it mounted then damages its file system"
+	harmOfUnmap    = "if that host gets the disk again before it has restarted, it may damage the file system"
+)
+
+// Step is something that is done to a disk, and that a host without a session must not miss.
+type Step int
+
+// The steps differ in the absent hosts that they can ignore.
+const (
+	// Deletion ignores the hosts that the access list shuts out, and those of a node that has been down for a while.
+	// The caller sets the LUNs aside, which keeps them out.
+	Deletion Step = iota
+	// unmapping takes a disk out of a target. The nodes then no longer know its absent hosts, so it ignores only those of a node that is down.
+	unmapping
+	// Rewind is a rollback or a shrink. It ignores no host, because the disk may be given to that host again.
+	Rewind
 )
 
 // absentHosts describes the hosts that have no session, but may return and resend their pending writes.
 type absentHosts struct {
-	lost        bool     // one has not logged out
-	lostAt      []string // the nodes that know such a host, and would admit it again
+	lostAt      []string // the nodes that know a host that has not logged out
+	admittedAt  []string // those of them that would admit it again
 	expectedAt  []string // the nodes that expect one back; see target.Server.ExpectedHosts
 	unknownAt   []string // the nodes that are down, and so cannot tell
 	failingOver bool     // one of those nodes has only just gone down, so its hosts may be about to log in at another
@@ -36,7 +51,7 @@ type absentHosts struct {
 
 // mayReturn reports whether the LUNs of these hosts must not be given to other disks.
 func (absent absentHosts) mayReturn() bool {
-	return absent.lost || len(absent.expectedAt)+len(absent.unknownAt) > 0
+	return len(absent.lostAt)+len(absent.expectedAt)+len(absent.unknownAt) > 0
 }
 
 // checkUnused returns an error if initiators are logged in to certain targets, at any node. The last argument
@@ -61,14 +76,16 @@ func (a *core) checkUnused(ctx context.Context, thing, harm string, targets func
 			}
 			return n
 		}
-		absent.lost = absent.lost || hosts(export.Lost) > 0
-		if hosts(export.Lost) > hosts(export.ShutOut) {
+		if hosts(export.Lost) > 0 {
 			absent.lostAt = append(absent.lostAt, member.Name)
+		}
+		if hosts(export.Lost) > hosts(export.ShutOut) {
+			absent.admittedAt = append(absent.admittedAt, member.Name)
 		}
 		if hosts(export.Expected) > 0 {
 			absent.expectedAt = append(absent.expectedAt, member.Name)
 		}
-		if !answered && len(list) > 0 && member.Kind != layout.Witness && !member.Down.IsZero() {
+		if !answered && len(list) > 0 && isDown(member) {
 			absent.unknownAt = append(absent.unknownAt, member.Name)
 			absent.failingOver = count.DownFor < target.ReconnectWithin
 		}
@@ -78,26 +95,44 @@ func (a *core) checkUnused(ctx context.Context, thing, harm string, targets func
 
 // CheckDiskUnused fails if an initiator is logged in to a target of the disk. harm describes the consequences of --force.
 func (a Admission) CheckDiskUnused(ctx context.Context, d *disks.Disk, harm string) error {
-	_, err := a.absentFrom(ctx, d, harm)
+	_, err := a.checkUnused(ctx, fmt.Sprintf("disk %q", d.Name), harm, func(s *meta.State) []string { return TargetsOf(s, d.ID) })
 	return err
 }
 
-func (a Admission) absentFrom(ctx context.Context, d *disks.Disk, harm string) (absentHosts, error) {
-	return a.checkUnused(ctx, fmt.Sprintf("disk %q", d.Name), harm, func(s *meta.State) []string {
-		return TargetsOf(s, d.ID)
-	})
+// CheckReleased fails if a host is logged in to the disk, or may still have it mounted. mayReturn reports that the disk's LUNs must be set aside.
+func (a Admission) CheckReleased(ctx context.Context, d *disks.Disk, harm string, step Step) (mayReturn bool, _ error) {
+	thing := fmt.Sprintf("disk %q", d.Name)
+	absent, err := a.checkUnused(ctx, thing, harm, func(s *meta.State) []string { return TargetsOf(s, d.ID) })
+	if s := a.node.State(); step == Rewind && !d.Replica && s.HasLUNSetAside(d.ID) { // it may have left its target while its host's node was down
+		absent.unknownAt = downNodes(s)
+	}
+	return absent.mayReturn(), cmp.Or(err, absent.check(thing, harm, step))
 }
 
-// CheckReleased precedes a rollback, a shrink or a deletion. It fails if a host is logged in to the disk, or may still have it mounted.
-// mayReturn reports that the disk's LUNs must be set aside.
-func (a Admission) CheckReleased(ctx context.Context, d *disks.Disk, harm string, deletion bool) (mayReturn bool, _ error) {
-	absent, err := a.absentFrom(ctx, d, harm)
-	return absent.mayReturn(), cmp.Or(err, absent.check(d, harm, deletion))
+// checkTargetReleased is CheckReleased for a step that takes disks out of a target.
+func (a *core) checkTargetReleased(ctx context.Context, name string) (mayReturn bool, _ error) {
+	thing := fmt.Sprintf("target %q", name)
+	absent, err := a.checkUnused(ctx, thing, HarmOfRemoval, func(*meta.State) []string { return []string{name} })
+	return absent.mayReturn(), cmp.Or(err, absent.check(thing, harmOfUnmap, unmapping))
 }
 
-// check returns an error if one of the hosts may have disk d mounted. A deletion need not wait for a node that is down once its hosts
-// have had the time to reach another, because the caller sets the LUNs aside, which keeps them out.
-func (absent absentHosts) check(d *disks.Disk, harm string, deletion bool) error {
+func isDown(member *layout.Node) bool { return member.Kind != layout.Witness && !member.Down.IsZero() }
+
+func downNodes(s *meta.State) (names []string) {
+	for _, member := range s.Nodes() {
+		if isDown(member) {
+			names = append(names, member.Name)
+		}
+	}
+	return names
+}
+
+// check returns an error if one of the hosts may have a disk mounted, and the step cannot ignore it.
+func (absent absentHosts) check(thing, harm string, step Step) error {
+	lostAt := absent.lostAt
+	if step == Deletion {
+		lostAt = absent.admittedAt
+	}
 	var why, advice string
 	code := api.HostAbsent // the other two cases soon pass
 	switch {
@@ -105,25 +140,25 @@ func (absent absentHosts) check(d *disks.Disk, harm string, deletion bool) error
 		code = api.HasSessions
 		why = "in use by a host that has just lost its connection to " + phrase.And(absent.expectedAt) + ", or that finds the portals there closed"
 		advice = "check `petal status`, and unmount the disk and log the host out first"
-	case absent.failingOver:
+	case absent.failingOver && step != unmapping:
 		code = api.NodeSilent
 		why, advice = "a node has just gone down, and its hosts may be about to log in at another one", "try again"
-	case len(absent.lostAt) > 0:
-		why = "a host has left " + phrase.And(absent.lostAt) + " without logging out, and may still have the disk mounted"
+	case len(lostAt) > 0:
+		why = "a host has left " + phrase.And(lostAt) + " without logging out, and may still have the disk mounted"
 		advice = "reconnect that host and log it out; or make sure that it is switched off or has restarted"
-	case len(absent.unknownAt) > 0 && !deletion:
+	case len(absent.unknownAt) > 0 && step == Rewind:
 		why = "a host may have it mounted through a node that is down (" + phrase.And(absent.unknownAt) + ")"
 		advice = "bring that node back; or make sure that no host has the disk mounted"
 	default:
 		return nil
 	}
-	return &api.Error{Kind: api.InUse, Code: code, Message: fmt.Sprintf("disk %q: %s", d.Name, why),
+	return &api.Error{Kind: api.InUse, Code: code, Message: thing + ": " + why,
 		Advice: advice + "; --force skips this check: " + harm}
 }
 
 // CheckMayRollBack is CheckReleased for a rollback.
 func (a Admission) CheckMayRollBack(ctx context.Context, d *disks.Disk) error {
-	_, err := a.CheckReleased(ctx, d, harmOfRollback, false)
+	_, err := a.CheckReleased(ctx, d, harmOfRollback, Rewind)
 	return err
 }
 

@@ -6,7 +6,6 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster"
-	"petal/cluster/meta/disks"
 	"petal/cluster/meta/layout"
 	"petal/placement"
 	"petal/tools/testenv"
@@ -59,10 +58,10 @@ func TestHostsOfDeadNode(t *testing.T) {
 	testenv.PastLoss(t)
 	for _, recent := range []bool{false, true} {
 		absent := absentHosts{unknownAt: []string{"n2"}, failingOver: recent}
-		for _, deletion := range []bool{false, true} {
-			err := absent.check(&disks.Disk{Name: "data"}, "", deletion)
-			if api.IsKind(err, api.InUse) != (recent || !deletion) || !absent.mayReturn() {
-				t.Errorf("recent death: %v, deletion: %v, error: %v", recent, deletion, err)
+		for _, step := range []Step{Deletion, Rewind} {
+			err := absent.check("disk", "", step)
+			if api.IsKind(err, api.InUse) != (recent || step == Rewind) || !absent.mayReturn() {
+				t.Errorf("recent death: %v, step: %v, error: %v", recent, step, err)
 			}
 		}
 	}

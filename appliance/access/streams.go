@@ -70,8 +70,7 @@ func RulesOfStream(node *cluster.Node, h stream.Header, mayUseSource bool) (*gra
 // validAccess reports whether the access rules in a stream are valid. It makes the same checks as the
 // commands that set such rules for a target.
 func validAccess(x *grant.Rules) bool {
-	if len(x.Initiators) > exports.MaxACL || len(x.Accounts) > exports.MaxUsers+1 || len(x.Subnets) > exports.MaxSubnets ||
-		len(x.Replaced) > grant.MaxReplaced {
+	if len(x.Initiators) > exports.MaxACL || len(x.Accounts) > exports.MaxUsers+1 || len(x.Subnets) > exports.MaxSubnets {
 		return false
 	}
 	for _, names := range [][]string{x.Initiators, slices.DeleteFunc(slices.Collect(maps.Keys(x.Accounts)), func(who string) bool { return who == "" })} {

@@ -106,16 +106,15 @@ func (a targets) DeleteTarget(ctx context.Context, name string, force bool) erro
 	return a.Commit(ctx, a.node.Targets.DeleteTarget(ctx, name), "target deleted", "target", name, "force", force)
 }
 
-// checkTargetUnused returns the named target. Unless force is true, it fails if an initiator is logged in to
-// the target. The result inUse reports that hosts may still try to use the target, either because force has
-// skipped the check or because a host without a session may return.
+// checkTargetUnused returns the named target. Unless force is true, it fails if a host may be using the target.
+// The result inUse reports that hosts may still try to, because force has skipped the check or because a node is down.
 func (a targets) checkTargetUnused(ctx context.Context, name string, force bool) (t *exports.Target, inUse bool, err error) {
 	t, err = findTarget(a.node.State(), name)
 	if err != nil || force {
 		return t, force, err
 	}
-	absent, err := a.checkUnused(ctx, fmt.Sprintf("target %q", name), HarmOfRemoval, func(*meta.State) []string { return []string{name} })
-	return t, absent.mayReturn(), err
+	inUse, err = a.checkTargetReleased(ctx, name)
+	return t, inUse, err
 }
 
 func (a targets) MapDisk(ctx context.Context, name string, m api.Mapping) (api.Target, error) {

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"errors"
 	"testing"
 
 	"petal/appliance/api"
@@ -13,12 +14,14 @@ func TestLUNOfAbsentHost(t *testing.T) {
 	testenv.PastLoss(t)
 	testenv.CI(t)
 	ctx := t.Context()
-	for name, remove := range map[string]func(*api.Client) error{
-		"delete the disk":   func(c *api.Client) error { return c.DeleteDisk(ctx, "copy", api.DeleteDisk{Snapshots: true}) },
-		"unmap the disk":    func(c *api.Client) error { return c.UnmapLUN(ctx, copyTarget, 0, false) },
-		"delete the target": func(c *api.Client) error { return c.DeleteTarget(ctx, copyTarget, false) },
-		"rename the target": func(c *api.Client) error {
-			_, err := c.RenameTarget(ctx, copyTarget, api.Rename{Name: copyTarget + "2"})
+	for name, remove := range map[string]func(c *api.Client, force bool) error{
+		"delete the disk": func(c *api.Client, force bool) error {
+			return c.DeleteDisk(ctx, "copy", api.DeleteDisk{Snapshots: true, Force: force})
+		},
+		"unmap the disk":    func(c *api.Client, force bool) error { return c.UnmapLUN(ctx, copyTarget, 0, force) },
+		"delete the target": func(c *api.Client, force bool) error { return c.DeleteTarget(ctx, copyTarget, force) },
+		"rename the target": func(c *api.Client, force bool) error {
+			_, err := c.RenameTarget(ctx, copyTarget, api.Rename{Name: copyTarget + "2", Force: force})
 			return err
 		},
 	} {
@@ -32,13 +35,16 @@ func TestLUNOfAbsentHost(t *testing.T) {
 			{"lost", map[string]int{export.Lost.Key(copyTarget): 1}, 1},
 			{"moving", map[string]int{export.Expected.Key(copyTarget): 1}, 1},
 		} {
-			if name == "delete the disk" && (c.host == "lost" || c.host == "moving") {
-				continue // TestAbsentHost checks the refusal
-			}
 			t.Run(name+"/"+c.host, func(t *testing.T) {
 				x := newExportedCopy(t)
 				x.sessions(func() map[string]int { return c.count })
-				succeeds(t)(nil, remove(x.client))
+				allowed := c.host == "none" || name == "delete the disk" && c.host == "shut out"
+				if err := remove(x.client, false); allowed != (err == nil) || !allowed && !api.IsKind(err, api.InUse) {
+					t.Fatalf("without force: %v", err)
+				}
+				if !allowed {
+					succeeds(t)(nil, remove(x.client, true))
+				}
 				d, err := x.client.CreateDisk(ctx, api.NewDisk{Name: "next", Size: 1 << 20, Target: copyTarget, Open: true})
 				if err != nil || len(d.Exports) != 1 || d.Exports[0].LUN != c.lun {
 					t.Errorf("the next disk is exported at %v, want LUN %d (error: %v)", d.Exports, c.lun, err)
@@ -46,6 +52,23 @@ func TestLUNOfAbsentHost(t *testing.T) {
 			})
 		}
 	}
+}
+
+// TestTakingFromAbsentHost checks that a disk does not leave a host that may have it mounted. A rollback would otherwise not know of that
+// host, which could then get the disk back and resend its writes.
+func TestTakingFromAbsentHost(t *testing.T) {
+	testenv.PastLoss(t)
+	a, ctx := serviceWithHosts(t), t.Context()
+	lost := map[string]int{export.Lost.Key(a.admit.DefaultTarget("one")): 1}
+	a.node.Sessions.Serve(func() map[string]int { return lost }, func(string) []string { return nil })
+	_, err := a.api.ChangeHost(ctx, "web1", api.HostChange{RemoveDisks: []string{"one"}})
+	for _, err := range []error{err, a.api.RemoveHost(ctx, "web1", false)} {
+		if refusal, ok := errors.AsType[*api.Error](err); !ok || refusal.Code != api.HostAbsent {
+			t.Errorf("the error is %v", err)
+		}
+	}
+	succeeds(t)(a.api.ChangeHost(ctx, "web2", api.HostChange{RemoveDisks: []string{"two"}}))
+	succeeds(t)(a.api.ChangeHost(ctx, "web1", api.HostChange{RemoveDisks: []string{"one"}, Force: true}))
 }
 
 // TestRestoreAtLUNInUse checks that saved settings do not put a disk where the hosts of another one may still write.

@@ -193,7 +193,7 @@ func (a diskService) ChangeDisk(ctx context.Context, name string, c api.DiskChan
 		return api.Disk{}, err
 	}
 	if c.Size != nil && *c.Size < d.Size && c.Shrink && !c.Force {
-		if _, err := a.admit.CheckReleased(ctx, d, access.HarmOfRemoval, false); err != nil {
+		if _, err := a.admit.CheckReleased(ctx, d, access.HarmOfRemoval, access.Rewind); err != nil {
 			return api.Disk{}, err
 		}
 	}
@@ -285,7 +285,7 @@ func (a diskService) DeleteDisk(ctx context.Context, name string, o api.DeleteDi
 	}
 	inUse := o.Force
 	if !o.Force {
-		mayReturn, err := a.admit.CheckReleased(ctx, d, access.HarmOfRemoval, true)
+		mayReturn, err := a.admit.CheckReleased(ctx, d, access.HarmOfRemoval, access.Deletion)
 		if err != nil {
 			return err
 		}

@@ -15,6 +15,7 @@ import (
 	"petal/appliance/transfer"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/plans"
 	"petal/target"
 	"petal/target/initiator"
 	"petal/target/lun"
@@ -398,4 +399,58 @@ func TestSecretOfReplica(t *testing.T) {
 	second.must(nil, second.api.DeleteDisk(ctx, "data", api.DeleteDisk{Snapshots: true}))
 	second.must(second.api.RestoreTrash(ctx, "data", api.Restore{}))
 	second.check()
+}
+
+// TestSecretOfFormerHost checks that a replica stops admitting a replaced secret, although the host had lost the disk before.
+func TestSecretOfFormerHost(t *testing.T) {
+	testenv.PastLoss(t)
+	for _, token := range []api.NewAccess{{Name: "first", Role: api.Replica}, {Name: "first", Role: api.Operator}} {
+		for _, nextHost := range []string{"", "db"} {
+			first, second, ctx := newSite(t), newSite(t), t.Context()
+			first.addHost("web")
+			first.addHost("db")
+			first.create(api.NewDisk{Name: "data", Size: 1 << 20, Host: "web"}, nil)
+			old, err := first.node.Targets.HostAccount(ctx, "web")
+			first.must(nil, err)
+			sender := remoteClient(t, second.core, token)
+			send := func(of api.Contents) {
+				var stream bytes.Buffer
+				first.must(first.api.CreateSnapshots(ctx, api.NewSnapshots{Disks: []string{"data"}, Name: of.Snapshot}))
+				first.must(nil, transfer.Send(ctx, first.node, "data", of, 0, true, &stream, nil))
+				first.must(sender.Receive(ctx, "data", api.Receive{Replica: true}, &stream))
+			}
+			send(api.Contents{Snapshot: "one"})
+			first.must(first.api.ChangeHost(ctx, "web", api.HostChange{RemoveDisks: []string{"data"}}))
+			if nextHost != "" {
+				first.must(first.api.ChangeHost(ctx, nextHost, api.HostChange{AddDisks: []string{"data"}}))
+			}
+			first.must(first.api.ChangeHost(ctx, "web", api.HostChange{RenewCHAP: true}))
+			send(api.Contents{Snapshot: "two", Since: "one"})
+			second.must(second.api.TakeOver(ctx, api.Takeover{Disks: []string{"data"}}))
+			if got := second.reached(second.admit.DefaultTarget("data"), first.hosts["web"].initiator, old.User, old.Secret); len(got) > 0 {
+				t.Errorf("with the role %s and the next host %q, the replaced secret works", token.Role, nextHost)
+			}
+		}
+	}
+}
+
+// TestReplacedSecretStartsTransfers checks that the other cluster learns of it for a disk that the host has lost, and for one in the trash.
+func TestReplacedSecretStartsTransfers(t *testing.T) {
+	testenv.PastLoss(t)
+	x, ctx := newSite(t), t.Context()
+	x.addHost("web")
+	for _, name := range []string{"taken", "deleted"} {
+		d := x.create(api.NewDisk{Name: name, Size: 1 << 20, Host: "web"}, nil)
+		plan := plans.Replication{Disks: []meta.ID{d.id}, Names: []string{name}, To: []string{"there"}, Token: []byte("token"), Keep: 9}
+		x.must(nil, x.node.Submit(ctx, plan.Command()))
+	}
+	x.must(x.api.ChangeHost(ctx, "web", api.HostChange{RemoveDisks: []string{"taken"}}))
+	x.must(nil, x.api.DeleteDisk(ctx, "deleted", api.DeleteDisk{}))
+	x.must(x.api.ChangeHost(ctx, "web", api.HostChange{RenewCHAP: true}))
+	x.must(x.api.RestoreTrash(ctx, "deleted", api.Restore{}))
+	for _, name := range []string{"taken", "deleted"} {
+		if s := x.node.State(); len(s.Snapshots(s.Disk(name).ID)) != 1 {
+			t.Errorf("disk %s has no snapshot to send", name)
+		}
+	}
 }

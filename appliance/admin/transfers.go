@@ -114,7 +114,7 @@ func (a transfers) Receive(ctx context.Context, name string, ask api.Receive, fr
 		return api.Disk{}, err
 	}
 	ctx = meta.BindNames(ctx, d)
-	if err := access.StoreRules(ctx, a.node, name, g); err != nil {
+	if err := access.StoreRules(ctx, a.node, name, cmp.Or(g, a.admit.StoredGuard(name).Renewed(s.Header.Replaced, nil))); err != nil {
 		return api.Disk{}, err
 	}
 	if s.Header.Since == "" {
@@ -144,8 +144,8 @@ func (a transfers) receiveFromSender(ctx context.Context, name, sender string, a
 	ctx = meta.BindNames(ctx, d)
 	ctx = context.WithoutCancel(ctx) // the sender must not be able to skip the record of the arrival
 	next := g
-	if token, _ := a.node.State().AccessNamed(sender); !token.FollowRules && g != nil {
-		next = cmp.Or(a.admit.StoredGuard(name), &grant.Rules{}).Renewed(g)
+	if token, _ := a.node.State().AccessNamed(sender); !token.FollowRules || g == nil {
+		next = a.admit.StoredGuard(name).Renewed(s.Header.Replaced, g)
 	}
 	if err := access.StoreRules(ctx, a.node, name, next); err != nil {
 		return api.Disk{}, err

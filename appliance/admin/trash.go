@@ -124,6 +124,9 @@ func (a trash) RestoreTrash(ctx context.Context, entry string, r api.Restore) (a
 	} else {
 		err = a.admit.GiveToHost(ctx, r.Host, restored)
 	}
+	if x := a.node.State().Replication(d.ID); x != nil {
+		a.admit.UpdateReplicas(ctx, x)
+	}
 	for _, x := range a.node.State().Exports(d.ID) {
 		out.Exports = append(out.Exports, api.Export(x))
 	}

@@ -109,6 +109,9 @@ func (u Users) RemoveWith(ctx context.Context, name string, r Removal) error {
 
 // Link creates a link that logs in once. It works only on the admin socket of a node that has a dashboard.
 func (u Users) Link(ctx context.Context) (LoginLink, error) {
+	if u.c.Remote() {
+		return LoginLink{}, &Error{Kind: Forbidden, Message: "no token can create a login link", Advice: "run the command as root on a node"}
+	}
 	return get[LoginLink](ctx, u.c, "POST", "/v1/login-links", nil)
 }
 

@@ -3,6 +3,7 @@ package attach
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -250,10 +251,13 @@ func (op *operation) revoke(ctx context.Context, n note) error {
 		op.warn("this host stays in the %s of target %s, because an empty list would admit every host", n.Granted, r.Name)
 		return nil
 	}
-	for { // the nodes may not have noticed the logout yet
-		err := op.Node.DeleteTarget(api.IfVersion(ctx, r.Version), r.Name, false)
+	for force := false; ; { // the nodes may not have noticed the logout yet
+		err := op.Node.DeleteTarget(api.IfVersion(ctx, r.Version), r.Name, force)
 		if op.overtaken(ctx, r, err) {
 			return op.revoke(ctx, n)
+		}
+		if e, ok := errors.AsType[*api.Error](err); ok && e.Code == api.HostAbsent {
+			force = true // the list admits only this host, which has closed a broken path without a logout
 		}
 		if !api.IsKind(err, api.InUse) || pause(ctx, 200*time.Millisecond) != nil {
 			return err

@@ -76,7 +76,11 @@ func runBackupRestore(c *call) error {
 		return restoreInCluster(c, keys, host)
 	}
 	if host != "" {
-		if _, err := c.node().Hosts().Change(c.ctx(), host, api.HostChange{RequireCHAP: []string{c.arg(2)}}); err != nil {
+		_, err := c.node().Hosts().Change(c.ctx(), host, api.HostChange{RequireCHAP: []string{c.arg(2)}})
+		if e, ok := errors.AsType[*api.Error](err); ok && e.Kind == api.Forbidden {
+			e.Advice += "; with --lend-key, the role creator is enough"
+		}
+		if err != nil {
 			return err
 		}
 	}

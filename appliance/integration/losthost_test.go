@@ -53,6 +53,10 @@ func TestLostHostSurvivesRestart(t *testing.T) {
 	if took := time.Since(killed); took < target.ReconnectWithin {
 		t.Fatalf("the hosts of n2 have had only %v to reach another node", took)
 	}
+	d.well("target", "unmap", "iqn.2026-11.petal:early", "0")
+	if o := d.petal("snapshot", "rollback", "early@one", "--yes"); o.status == 0 {
+		t.Error("a disk was rolled back after it had been unmapped beside the hosts of n2")
+	}
 	d.well("disk", "delete", "early", "--snapshots")
 	wantOtherLUN("early")
 	d.play("start", 2)
@@ -60,7 +64,7 @@ func TestLostHostSurvivesRestart(t *testing.T) {
 	if o := d.petal("disk", "delete", "data"); o.status == 0 {
 		t.Fatal("the disk of a host that has not logged out was deleted")
 	}
-	d.well("target", "unmap", "iqn.2026-11.petal:data", "0")
+	d.well("target", "unmap", "iqn.2026-11.petal:data", "0", "--force")
 	d.well("disk", "delete", "data")
 	wantOtherLUN("data")
 	awaitRecord("data", false)

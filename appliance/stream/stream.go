@@ -63,6 +63,10 @@ type Header struct {
 	Loss      *Loss        `json:"loss,omitempty"`     // nil: the sender does not report losses, as with an import or petal 0.3
 	Layout    *Layout      `json:"layout,omitempty"`   // only in the restore of a backup
 
+	// Replaced identifies the CHAP secrets that the sender's hosts have replaced. It covers all hosts, because a replica may have
+	// the account of one that has since lost the disk. Only the streams of a replication have it.
+	Replaced []grant.Digest `json:"replaced,omitempty"`
+
 	// Unsized means that the size of the disk was unknown when the stream began, so only the end frame records the
 	// size. The header that is passed to NewWriter must then have a Size of 0. Older versions of petal, which do not
 	// know this field, reject such a header immediately. A Reader sets Size to MaxUnsized.

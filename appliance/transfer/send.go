@@ -87,6 +87,9 @@ func (c *contents) send(ctx context.Context, from uint64, secrets bool, to io.Wr
 	h := stream.Header{Disk: disk, Snapshot: name, ID: ContentsID(c.snapshot), Size: c.snapshot.Size,
 		BlockSize: c.disk.BlockSize, Created: c.snapshot.Created, Cut: meta.UUID(c.snapshot.Cut), From: from}
 	h.Access = accessOf(node, c.disk, secrets)
+	if secrets {
+		h.Replaced = node.State().ReplacedSecrets()
+	}
 	h.Loss = &stream.Loss{Since: c.snapshot.LostSince, LastWrites: c.snapshot.LastWrites, Unreadable: mayBeUnreadable(node.State(), c.snapshot)}
 	if c.since != nil {
 		h.Since, h.SinceID = c.since.Name, ContentsID(c.since)
@@ -303,7 +306,7 @@ func accessOf(node *cluster.Node, d *disks.Disk, secrets bool) *grant.Rules {
 		return &grant.Rules{Closed: true}
 	case g == nil:
 		return nil
-	case len(g.Accounts)+len(g.Replaced) > 0 && !secrets:
+	case len(g.Accounts) > 0 && !secrets:
 		return &grant.Rules{Closed: true}
 	}
 	return g

@@ -3,6 +3,7 @@
 package grant
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"maps"
 	"net/netip"
@@ -23,13 +24,7 @@ type Rules struct {
 
 	// Closed means that no initiator has access, or that the rules are unknown.
 	Closed bool `json:"closed,omitempty"`
-
-	// Replaced identifies the secrets that those of the Accounts have replaced. Only streams have it; see Renewed.
-	Replaced []Digest `json:"replaced,omitempty"`
 }
-
-// MaxReplaced limits Rules.Replaced.
-const MaxReplaced = 256
 
 // Digest identifies a secret.
 type Digest [16]byte
@@ -40,14 +35,18 @@ func DigestOf(secret string) Digest {
 	return Digest(sum[:len(Digest{})])
 }
 
-// Renewed returns the rules g without the secrets that the newer rules have replaced, or nil if it has none of them. Such an account
-// gets its new secret, or is dropped if the newer rules lack it. Nobody gains access by that, so the newer rules need not be trusted:
-// only somebody who knew a secret can state its digest.
-func (g *Rules) Renewed(newer *Rules) *Rules {
+// Renewed returns the rules g without the replaced secrets, or nil if it has none of them. Such an account gets its new secret from
+// the newer rules, or is dropped if they lack it. Nobody gains access by that, so the newer rules need not be trusted: only
+// the cluster that knew a secret can state its digest. Both sets of rules may be nil.
+func (g *Rules) Renewed(replaced []Digest, newer *Rules) *Rules {
+	if g == nil {
+		return nil
+	}
+	newer = cmp.Or(newer, &Rules{})
 	out := *g
 	out.Accounts = maps.Clone(g.Accounts)
 	for who, account := range g.Accounts {
-		if !slices.Contains(newer.Replaced, DigestOf(account.Secret)) {
+		if !slices.Contains(replaced, DigestOf(account.Secret)) {
 			continue
 		}
 		if present, has := newer.Accounts[who]; has {

@@ -12,13 +12,16 @@ func TestRenewed(t *testing.T) {
 	old, next := Account{User: "web", Secret: "old"}, Account{User: "web", Secret: "next"}
 	stored := &Rules{Initiators: []string{"a", "b"}, Accounts: map[string]Account{"a": old, "b": old}}
 	proof := []Digest{DigestOf("old")}
-	for name, c := range map[string]struct{ newer, want *Rules }{
-		"no proof": {&Rules{Accounts: map[string]Account{"a": next}, Replaced: []Digest{DigestOf("guess")}}, nil},
-		"renewed": {&Rules{Initiators: []string{"a", "c"}, Accounts: map[string]Account{"a": next, "c": next, "": next}, Replaced: proof},
+	for name, c := range map[string]struct {
+		replaced    []Digest
+		newer, want *Rules
+	}{
+		"no proof": {[]Digest{DigestOf("guess")}, &Rules{Accounts: map[string]Account{"a": next}}, nil},
+		"renewed": {proof, &Rules{Initiators: []string{"a", "c"}, Accounts: map[string]Account{"a": next, "c": next, "": next}},
 			&Rules{Initiators: stored.Initiators, Accounts: map[string]Account{"a": next}}},
-		"no account left": {&Rules{Replaced: proof}, &Rules{Initiators: stored.Initiators, Closed: true}},
+		"no account left": {proof, nil, &Rules{Initiators: stored.Initiators, Closed: true}},
 	} {
-		if got := stored.Renewed(c.newer); !got.Equal(c.want) {
+		if got := stored.Renewed(c.replaced, c.newer); !got.Equal(c.want) {
 			t.Errorf("%s: got %+v, want %+v", name, got, c.want)
 		}
 	}

@@ -16,8 +16,8 @@ type HostSecret struct {
 	digests   []grant.Digest // of the replaced secrets, oldest first, and then of the present one
 }
 
-// maxDigests limits the secrets that a host remembers.
-const maxDigests = 256
+// MaxDigests limits the secrets that a host remembers.
+const MaxDigests = 256
 
 // HostHolder takes the place of a target's name when the secret of a host is encrypted. It is not an iSCSI name.
 func HostHolder(host string) string { return "host:" + host }
@@ -32,6 +32,22 @@ func (x HostSecret) Replaced() []grant.Digest {
 	out := slices.Clone(x.digests[:max(0, len(x.digests)-1)])
 	slices.Reverse(out)
 	return out
+}
+
+// maxReplaced limits the result of ReplacedSecrets.
+const maxReplaced = 4 * MaxGroups
+
+// ReplacedSecrets returns the digests of the secrets that hosts have replaced. If there are too many, it omits the oldest of each host.
+func (s *Rules) ReplacedSecrets() (out []grant.Digest) {
+	var byAge [MaxDigests][]grant.Digest
+	for _, host := range s.InitiatorGroups() {
+		for age, digest := range host.Secret.Replaced() {
+			age = min(age, MaxDigests-1)
+			byAge[age] = append(byAge[age], digest)
+		}
+	}
+	out = slices.Concat(byAge[:]...)
+	return out[:min(len(out), maxReplaced)]
 }
 
 // EncodeHostSecret returns an encrypted secret for a command. The digests end with its own.
@@ -74,7 +90,7 @@ func (n Edit) setHostSecret(c *metapb.ChangeHost) error {
 	// The limit drops the digests of the command first. They come from accounts that others may have set.
 	var digests []grant.Digest
 	for _, d := range slices.Backward(slices.Concat(given.digests, host.Secret.digests, present.digests[len(present.digests)-1:])) {
-		if len(digests) < maxDigests && !slices.Contains(digests, d) {
+		if len(digests) < MaxDigests && !slices.Contains(digests, d) {
 			digests = append(digests, d)
 		}
 	}

@@ -35,6 +35,11 @@ func (s *Rules) Mistaken(disk uuid.ID, at Export) bool {
 	return slices.ContainsFunc(s.remembered, func(r remembered) bool { return r.Export == at && r.disk != disk })
 }
 
+// HasLUNSetAside reports whether a disk has been unmapped from a LUN that hosts may have been using.
+func (s *Rules) HasLUNSetAside(disk uuid.ID) bool {
+	return slices.ContainsFunc(s.remembered, func(r remembered) bool { return r.disk == disk })
+}
+
 // chooseLUN picks or validates a LUN. Initiators may mistake a disk for the one that had its LUN before, so
 // used LUNs are avoided as far as the command's LunRule requires.
 func (n Edit) chooseLUN(t *Target, disk uuid.ID, c *metapb.MapLun) (uint16, error) {
