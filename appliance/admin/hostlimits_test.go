@@ -48,7 +48,7 @@ func TestUnusableDisks(t *testing.T) {
 		t.Errorf("write-back for ESXi: %v", err)
 	}
 	must(c.ChangeDisk(ctx, "good", api.DiskChange{WriteBack: new(true), Force: true}))
-	warned("esx", "disk good is write-back")
+	warned("esx", "disk good, because it is write-back")
 	must(c.ChangeDisk(ctx, "good", api.DiskChange{Size: new(uint64(64<<40 + 1<<20))}))
 	warned("esx", "disk good, because it is larger than 64 TiB")
 

@@ -30,7 +30,9 @@ const cachedSize = 12 << 20
 func (m *modelRun) scratchDisk(size int, scheme string, flags ...string) *shadowDisk {
 	d := &shadowDisk{site: m.home, name: m.newName("scratch"), block: modelBlock, sessions: map[*node]*initiator.Disk{}}
 	d.shadow = shadow{data: make([]byte, size), scheme: scheme}
-	m.do(m.home, append([]string{"disk", "create", d.name, "--open", "--size", fmt.Sprint(size, "B"), "--block-size", fmt.Sprint(d.block),
+	d.guarded = slices.Contains(flags, "--to")
+	flags = append(flags, d.openFlag()...)
+	m.do(m.home, append([]string{"disk", "create", d.name, "--size", fmt.Sprint(size, "B"), "--block-size", fmt.Sprint(d.block),
 		"--scheme", scheme}, flags...)...)
 	return d
 }
