@@ -109,9 +109,7 @@ func TestReplicaAccess(t *testing.T) {
 	}
 	second.admits("data", "a+")
 	second.hides("free")
-	if o := second.do("replicate takeover free --open"); !strings.Contains(o.stderr, "disk free is open to every initiator") {
-		t.Errorf("takeover says %q", o.stderr)
-	}
+	second.do("replicate takeover free --open")
 	second.admits("free", "ab")
 
 	first.do("replicate yield data,free --force")

@@ -159,7 +159,7 @@ func (d *demo) halfUpgraded(upgraded, older int) {
 	for _, n := range []struct{ here, there int }{{upgraded, older}, {older, upgraded}} {
 		here, there := d.clientOf(n.here), d.clientOf(n.there)
 		name := fmt.Sprintf("at-n%d", n.here)
-		if _, err := here.CreateDisk(ctx, api.NewDisk{Name: name, Size: 1 << 20, Open: true}); err != nil {
+		if _, err := here.CreateDisk(ctx, api.NewDisk{Name: name, Size: 1 << 20, Open: n.here == upgraded}); err != nil { // older nodes open every disk
 			d.t.Fatal(err)
 		}
 		d.want(n.there, "2MiB", "disk", "resize", name, "2MiB")
