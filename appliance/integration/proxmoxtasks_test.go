@@ -133,7 +133,7 @@ func TestProxmoxTasks(t *testing.T) {
 			local $Petal::Storage::DEVICES = $dir;
 			my $cloudinit = vdisk_alloc('fast', 300, 'raw', 'vm-300-cloudinit', 1024);
 			spew(path($cloudinit) . '', "\0" x 4096);
-			ok(timed(sub { is($guest->write_cloudinit($cloudinit), 4096) }, sub { 1 }) <= 3);
+			ok(timed(sub { is($guest->write_cloudinit($cloudinit), 4096) }, sub { 1 }) <= 3 + 2, 'the size and the check for CHAP give up');
 			is($guest->write_cloudinit($cloudinit), 2**20);
 			ok(timed(sub { activate_volumes([$disks[1]]) }, sub { 1 }) <= 2, 'the check for lost data gives up');
 			timed(sub { refused(sub { volume_size_info($disks[0], 5) }, qr/in time/) }, sub { 1 });`)
