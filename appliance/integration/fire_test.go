@@ -243,7 +243,7 @@ func furnish(d *demo) {
 	good(c.Hosts().Add(ctx, api.NewHost{Name: "web", System: "linux", Initiators: []string{hostName("web")}}))(t)
 	good(c.CreateTarget(ctx, fireTarget))(t)
 	good(c.CreateDisk(ctx, api.NewDisk{Name: "db", Size: 1 << 20, BlockSize: 4096, Target: fireTarget, LUN: new(uint16(3)),
-		Labels: map[string]string{"app": "shop"}}))(t)
+		Labels: map[string]string{"app": "shop"}, Open: true}))(t)
 	good(c.CreateDisk(ctx, api.NewDisk{Name: "log", Size: 1 << 20, WriteBack: true, Target: fireTarget, LUN: new(uint16(5)), Open: true}))(t)
 	good(c.CreateDisk(ctx, api.NewDisk{Name: "pve-1", Size: 1 << 20, Initiators: []string{"web"}}))(t)
 	good(c.ChangeDisk(ctx, "db", api.DiskChange{Limits: &api.LimitsChange{IOPS: new(uint64(5000))}, OffloadByMap: new(true)}))(t)

@@ -36,7 +36,7 @@ func TestLostRangesInEveryListing(t *testing.T) {
 	p.do(`like(vdisk_list('fast', 100)->{fast}[0]{notes}, qr/DATA LOST/);
 		activate_volumes(['fast:vm-100-disk-0']);
 		like($PVE::RESTEnvironment::WARNINGS[0], qr/vm-100-disk-0: DATA LOST/);`)
-	d.well("disk", "delete", disk)
+	d.well("disk", "delete", disk, "--force") // n3 has only just gone down
 	if out := d.well("disk", "trash", "list"); !strings.Contains(out, "DATA LOST") {
 		t.Errorf("the trash:\n%s", out)
 	}

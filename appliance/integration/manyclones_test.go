@@ -83,7 +83,7 @@ func (g gauged) populate() {
 	g.snapshot("gold", "template")
 	g.t.Logf("two disks filled after %v", time.Since(began).Round(time.Second))
 	cost := g.inParallel(manyClones, func(i int) error {
-		_, err := c.CreateDisk(ctx, api.NewDisk{Name: manyName(i), From: "template@gold"})
+		_, err := c.CreateDisk(ctx, api.NewDisk{Name: manyName(i), From: "template@gold", Open: true})
 		return cmp.Or(err, g.writeName(i))
 	})
 	g.t.Logf("cloned after %v; all nodes use %v of processor time to create a clone and write to it", time.Since(began).Round(time.Second), cost)
@@ -143,7 +143,9 @@ func (g gauged) wantQuickCommands() {
 			g.t.Fatal(err)
 		}
 	}
-	g.wantWithin(limit, "clone", n, func(i int) { must(c.CreateDisk(ctx, api.NewDisk{Name: fmt.Sprint("extra", i), From: "template@gold"})) })
+	g.wantWithin(limit, "clone", n, func(i int) {
+		must(c.CreateDisk(ctx, api.NewDisk{Name: fmt.Sprint("extra", i), From: "template@gold", Open: true}))
+	})
 	g.wantWithin(limit, "snapshot", n, func(i int) { g.snapshot("extra", manyName(i)) })
 	g.wantWithin(limit, "delete a snapshot", n, func(i int) { must(nil, c.DeleteSnapshot(ctx, manyName(i), "extra")) })
 	g.wantWithin(limit, "delete a clone", n-1, func(i int) { must(nil, c.DeleteDisk(ctx, fmt.Sprint("extra", i+1), api.DeleteDisk{Permanently: true})) })
