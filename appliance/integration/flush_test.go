@@ -2,7 +2,6 @@ package integration
 
 import (
 	"bytes"
-	"strings"
 	"syscall"
 	"testing"
 
@@ -49,21 +48,13 @@ func upgradeFlush(t *testing.T, from testenv.Tool) {
 	}
 }
 
-// TestWriteBackWarning checks that the administrator is told when a host may not know that it has to flush.
-func TestWriteBackWarning(t *testing.T) {
+// TestWriteBackBesideHost checks that a disk does not become write-back while a host may not know that it has to flush.
+func TestWriteBackBesideHost(t *testing.T) {
 	testenv.Long(t)
 	d := startDemo(t, t.TempDir(), "--size", "64MiB")
-	warns := func(mode string) bool {
-		o := d.at(1, "disk", "set", "demo", "--write", mode)
-		if o.status != 0 {
-			t.Fatal(o.stderr)
-		}
-		return strings.Contains(o.stderr, "send no flushes")
-	}
-	if warns("back") || warns("through") {
-		t.Error("there is a warning although no host is logged in")
-	}
-	if d.diskNamed(1, "demo"); !warns("back") {
-		t.Error("there is no warning although a host is logged in")
-	}
+	d.well("disk", "set", "demo", "--write", "back")
+	d.well("disk", "set", "demo", "--write", "through")
+	d.diskNamed(1, "demo")
+	d.refuses(1, 5, []string{"in use by 1 session", "--force"}, "disk", "set", "demo", "--write", "back")
+	d.well("disk", "set", "demo", "--write", "back", "--force")
 }
