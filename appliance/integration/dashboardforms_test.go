@@ -98,11 +98,14 @@ func (d *demo) changeDiskByForms(b *browser) {
 	t, ctx, c := d.t, d.t.Context(), d.clientOf(2)
 	b.send("Take snapshots on a schedule", "Save", "Schedule web was saved", "Every", "1d")
 	b.send("Resize", "Resize", "is now 2 GiB", "New size", "2g")
+	const target = "iqn.2026-11.petal:servers"
+	d.well("target", "create", target)
+	d.well("target", "acl", target, "--add", hostName("server"))
 	b.open("/ui/do/map-disk?disk=web")
-	b.send("", "Map", "is mapped to", "Target", "iqn.2026-11.petal:demo", "LUN", "7")
+	b.send("", "Map", "is mapped to", "Target", target, "LUN", "7")
 	schedules, _ := c.Schedules(ctx)
 	if disk, err := c.Disk(ctx, "web"); err != nil || disk.Size != 2<<30 || len(schedules) != 1 || schedules[0].Every != 86400 ||
-		!slices.Contains(disk.Exports, api.Export{Target: "iqn.2026-11.petal:demo", LUN: 7}) {
+		!slices.Contains(disk.Exports, api.Export{Target: target, LUN: 7}) {
 		t.Fatalf("%+v, %+v, %v", disk, schedules, err)
 	}
 }
