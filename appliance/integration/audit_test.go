@@ -46,7 +46,7 @@ func TestTokenFromUseToRemoval(t *testing.T) {
 	}
 	d.well("disk", "import", "--open", "--format", "raw", image, "data")
 	_, created := ci.CreateDisk(ctx, api.NewDisk{Name: "small", Size: 1 << 20, NoExport: true})
-	_, mapped := ci.MapLUN(ctx, "iqn.2026-11.petal:data", nil, "small")
+	_, mapped := ci.MapDisk(ctx, "iqn.2026-11.petal:data", api.Mapping{Disk: "small", Open: true})
 	_, cut := ci.CreateSnapshots(ctx, api.NewSnapshots{Disks: []string{"data"}, Name: "s"})
 	if err := errors.Join(created, mapped, cut, ci.Send(ctx, "data", api.Contents{Snapshot: "s"}, io.Discard)); err != nil {
 		t.Fatal(err)
