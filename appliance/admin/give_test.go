@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"net"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -56,9 +57,26 @@ func newSite(t *testing.T) *site {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	x.must(nil, err)
 	x.portal = listener.Addr().String()
-	x.server.Serve(listener, target.Portal{Listen: x.portal, TPGT: 1})
+	x.server.Serve(promptListener{listener}, target.Portal{Listen: x.portal, TPGT: 1})
 	x.must(x.api.SetTrash(t.Context(), api.TrashChange{Keep: 3600}))
 	return x
+}
+
+// promptListener ends the pause with which a target slows down repeated refusals. The target spends it in a read of one byte.
+type promptListener struct{ net.Listener }
+
+type promptConn struct{ net.Conn }
+
+func (l promptListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	return promptConn{c}, err
+}
+
+func (c promptConn) Read(b []byte) (int, error) {
+	if len(b) == 1 {
+		return 0, os.ErrDeadlineExceeded
+	}
+	return c.Conn.Read(b)
 }
 
 // reached logs in to a target, and returns the disks that the initiator sees there, by LUN.

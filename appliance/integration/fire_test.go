@@ -60,7 +60,7 @@ func good[T any](x T, err error) func(testing.TB) T {
 }
 
 func (d *demo) dropDemoDisk() {
-	d.well("target", "delete", "iqn.2026-11.petal:demo", "--force")
+	d.well("target", "delete", "iqn.2026-11.petal:demo")
 	d.well("disk", "delete", "demo")
 }
 
