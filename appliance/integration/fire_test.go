@@ -60,7 +60,7 @@ func good[T any](x T, err error) func(testing.TB) T {
 }
 
 func (d *demo) dropDemoDisk() {
-	d.well("target", "delete", "iqn.2026-11.petal:demo")
+	eventually(d.t, healLimit, "the demo has logged out", func() bool { return d.petal("target", "delete", "iqn.2026-11.petal:demo").status == 0 })
 	d.well("disk", "delete", "demo")
 }
 

@@ -18,8 +18,8 @@ func TestTrashKeepsTheLogin(t *testing.T) {
 	if status, out := g.runScript(t, d.well("host", "script", "web")); status != 0 {
 		t.Fatalf("the script ends with status %d:\n%s", status, out)
 	}
-	g.must(t, `udevadm settle && device=$(echo /dev/disk/by-id/wwn-*) && mkfs.ext4 -q $device && mkdir /run/fs && mount $device /run/fs &&
-		echo kept >/run/fs/file && umount /run/fs && logout`)
+	g.must(t, `udevadm settle && device=$(echo /dev/mapper/3*) && mkfs.ext4 -q $device && mkdir /run/fs && mount $device /run/fs &&
+		echo kept >/run/fs/file && umount /run/fs && await multipath -F && logout`)
 	d.well("disk", "rename", "first", "second")
 	d.well("disk", "delete", "second")
 	g.must(t, "! iscsiadm -m node --loginall=all")
