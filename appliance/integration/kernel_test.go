@@ -175,6 +175,7 @@ func kernelManual(t *testing.T, d *demo, g *guest) {
 	}
 	r.follow(page)
 	d.well("host", "remove", "host1", "--force") // kernelAttach needs a guest that is no host
+	g.installClient(t, d, 1, api.NewAccess{Name: "operator", Role: api.Operator})
 }
 
 // kernelSnapshots snapshots two disks atomically while their file systems are being written. On another host,
