@@ -61,13 +61,15 @@ func (h proxmoxHost) task(code string) {
 	}
 }
 
-// wantNothingLeft checks that no host has a map, a path, a session or a link, and that the cluster has no volume.
+// wantNothingLeft checks that no host has a map, a path, a session or a link, and that the cluster has no volume. A host may still
+// remember a volume that another has deleted, and then has its secret in a node record.
 func wantNothingLeft(d *demo, hosts ...proxmoxHost) {
 	d.t.Helper()
 	for _, h := range hosts {
 		if left := h.must(h.t, `
 			udevadm settle; shopt -s nullglob
-			echo /sys/class/iscsi_session/* /sys/block/{sd,dm-}* /etc/iscsi/nodes/* /var/lib/iscsi/nodes/* /dev/disk/petal/*
+			echo /sys/class/iscsi_session/* /sys/block/{sd,dm-}* /dev/disk/petal/*
+			for record in /{etc,var/lib}/iscsi/nodes/*; do grep -qrF "\"${record##*/}\"" /var/lib/petal-client || echo $record; done
 			shopt -u nullglob`); left != "" {
 			h.t.Errorf("left in %s: %s", h.name, left)
 		}
