@@ -209,7 +209,8 @@ func TestBadConfig(t *testing.T) {
 		"an address is empty":         {Nodes: []string{""}, Prefix: "k8s"},
 		"no such file":                {Nodes: nodes, Prefix: "k8s", TokenFile: token + "s"},
 		"not a complete access token": {Nodes: nodes, Prefix: "k8s", TokenFile: token},
-		"install open-iscsi":          {StateDir: dir, HostRoot: dir},
+		"install open-iscsi":          {StateDir: dir, HostRoot: dir, Machine: "worker"},
+		"needs --machine":             {StateDir: dir, HostRoot: dir},
 	} {
 		if _, err := newServer(t.Context(), conf); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: %v, want %q", conf, err, want)
