@@ -445,6 +445,7 @@ func TestSecretOfFormerHost(t *testing.T) {
 			first.must(first.api.ChangeHost(ctx, "web", api.HostChange{RenewCHAP: true}))
 			send(api.Contents{Snapshot: "two", Since: "one"})
 			second.must(second.api.TakeOver(ctx, api.Takeover{Disks: []string{"data"}}))
+			second.disks = []*siteDisk{{id: second.node.State().Disk("data").ID}}
 			if got := second.reached(second.admit.DefaultTarget("data"), first.hosts["web"].initiator, old.User, old.Secret); len(got) > 0 {
 				t.Errorf("with the role %s and the next host %q, the replaced secret works", token.Role, nextHost)
 			}
