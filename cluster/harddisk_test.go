@@ -20,7 +20,7 @@ import (
 // TestHardDiskFigures measures the figures in docs/internals/speed.md, in virtual time. They vary a little between runs, because
 // the order of goroutines does.
 func TestHardDiskFigures(t *testing.T) {
-	testenv.Long(t)
+	testenv.Soak(t)
 	testenv.NoRace(t) // its drives hold gigabytes in memory
 	defer debug.SetGCPercent(debug.SetGCPercent(20))
 	run := func(name string, measure func(*figures), journals ...journalDrive) {

@@ -21,7 +21,7 @@ import (
 // TestJobsBesideHosts measures both sides of the drives' schedulers in virtual time: the rate of each job beside several loads, and
 // what the hosts get in the same run. docs/internals/speed.md has the figures.
 func TestJobsBesideHosts(t *testing.T) {
-	testenv.Long(t)
+	testenv.Soak(t)
 	testenv.NoRace(t) // its drives hold gigabytes in memory
 	defer debug.SetGCPercent(debug.SetGCPercent(20))
 	for _, journal := range []journalDrive{onHardDisk, onSharedSSD} {

@@ -48,7 +48,7 @@ func (b *browser) memory() (m browserMemory) {
 // snapshots, and compares the last quarter with the second. It compares minimums, because a refresh in progress
 // holds extra memory and listeners, while a leak raises the minimum too.
 func TestDashboardFiguresOfMemory(t *testing.T) {
-	testenv.Long(t)
+	testenv.Soak(t)
 	length := max(10*time.Minute, time.Until(testenv.Search(t, 30)))
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--scale", "5")
 	ctx, c := context.Background(), d.clientOf(1)

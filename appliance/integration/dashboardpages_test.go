@@ -293,10 +293,21 @@ func (in *inspector) keyboardFaults() (found []string) {
 }
 
 // TestDashboardPages finds all pages and forms by following links, and checks their text and their width on a phone.
-// It then inspects a few of them in Chromium, each in one look. In full, it inspects all of them in all looks.
+// It then inspects a few of them in Chromium, each in one look. In full, it inspects them in all looks.
 // PETAL_PAGES=NAMES selects the pages to inspect, and PETAL_SHOTS=DIR leaves pictures there.
 func TestDashboardPages(t *testing.T) {
 	testenv.CI(t)
+	inspectPages(t, strings.Fields(cmp.Or(os.Getenv("PETAL_PAGES"), "disk+ do-create-disk")))
+}
+
+// TestEveryDashboardPage is TestDashboardPages for all pages and forms.
+func TestEveryDashboardPage(t *testing.T) {
+	testenv.Soak(t)
+	inspectPages(t, nil)
+}
+
+// inspectPages visits all pages, and inspects the chosen ones. If none is chosen, it inspects all.
+func inspectPages(t *testing.T, chosen []string) {
 	axe := axeSource(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "256MiB", "--scale", "5")
 	d.furnish()
@@ -318,10 +329,6 @@ func TestDashboardPages(t *testing.T) {
 		"/ui/targets": "Only iqn.1991-05.com.microsoft:db1.example.com, with CHAP", "/ui/groups": "databases", "/ui/schedules": "7 daily, 4 weekly",
 		"/ui/replications": "trial-copy", "/ui/backups": "offsite", "/ui/locks": "still learning", "/ui/trash": "old~", "/ui/tokens": "sender",
 		"/ui/settings": "0 of 3 drives encrypted", "/ui/events": "scratch", "/ui/do/create-disk": "Size", "/ui/policies": "pve-*"}
-	chosen := strings.Fields(os.Getenv("PETAL_PAGES"))
-	if len(chosen) == 0 && !in.thorough {
-		chosen = []string{"disk+", "do-create-disk"}
-	}
 	all, inspected := len(chosen) == 0, 0
 	for _, p := range pages {
 		if p.Status != 200 || p.Heading == "" || len(p.Faults) > 0 {

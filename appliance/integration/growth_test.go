@@ -42,7 +42,7 @@ type churn struct {
 // is cut off from the others at times, but never restarted. What it holds afterwards is compared with what it held after the first
 // rounds, which fill the tables that have a limit. docs/planning.md states these limits.
 func TestNothingGrows(t *testing.T) {
-	testenv.Long(t)
+	testenv.Soak(t)
 	until := testenv.Search(t, 20)
 	t.Setenv("GODEBUG", fmt.Sprint("memprofilerate=", heapSampling))
 	c := &churn{demo: startDemo(t, t.TempDir(), "--nodes", "3", "--size", fmt.Sprint(demoSize), "--scale", "2"), vault: newVault(t, nil)}

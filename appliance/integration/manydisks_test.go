@@ -141,7 +141,7 @@ func (d *demo) useDisks(disks int) {
 // kept in DIR, for the next run and for `petal demo --dir DIR`.
 func TestManyDisks(t *testing.T) {
 	testenv.Timed(t)
-	testenv.Long(t)
+	testenv.Soak(t)
 	useShippedCollector(t)
 	const disks, snapshots = 1000, 10
 	d := startDemo(t, cmp.Or(os.Getenv("PETAL_MANY"), t.TempDir()), "--nodes", "3", "--size", "256MiB", "--scale", "3")

@@ -25,7 +25,7 @@ func operate(t *testing.T, p operator.Plan) operator.Outcome {
 // TestOperator checks that an operator who only runs the fixes of the status repairs the cluster after two or three
 // failures, and loses nothing that could be saved. See package operator.
 func TestOperator(t *testing.T) {
-	testenv.Long(t)
+	testenv.Soak(t)
 	start, count := cmp.Or(*soakSeed, operatorSeed), testenv.Scale[uint64](1, 2)
 	if *soakSeed == 0 && testenv.Soaking() {
 		start = uint64(time.Now().Unix())

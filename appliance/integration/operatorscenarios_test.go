@@ -25,7 +25,7 @@ import (
 
 // TestOperatorScenarios checks that the conditions which only real processes can have are raised and cleared.
 func TestOperatorScenarios(t *testing.T) {
-	testenv.Long(t)
+	testenv.Soak(t)
 	for _, code := range operator.ProcessCodes {
 		t.Run(code, func(t *testing.T) {
 			steps, spare := processScenarios[code], freePort(t)

@@ -40,6 +40,9 @@ func TestPostgres(t *testing.T) {
 	t.Logf("seed %d", seed)
 	for i, layout := range layouts {
 		t.Run(layout.name, func(t *testing.T) {
+			if i > 0 {
+				testenv.Soak(t)
+			}
 			until := time.Now().Add(time.Until(end) / time.Duration(len(layouts)-i))
 			j := newJudge(t, layout.options, seed+uint64(i))
 			j.resume()

@@ -113,7 +113,7 @@ func TestSameSeedSameRun(t *testing.T) {
 
 // TestSoak runs many seeds, and checks that they and the scenarios raise and clear every condition.
 func TestSoak(t *testing.T) {
-	testenv.Long(t)
+	testenv.Soak(t)
 	results := search(t, NewPlan, *firstFlag, *countFlag, testenv.Search(t, 20))
 	if !*childFlag {
 		summarize(t, append(results, runScenarios(t)...))

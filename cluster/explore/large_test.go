@@ -66,7 +66,7 @@ const largeStates = 20_000_000
 // TestLarge searches the largeCases, each up to a small number of states. In make soak it repeats them, each time with
 // ten times as many states, up to largeStates.
 func TestLarge(t *testing.T) {
-	testenv.Long(t)
+	testenv.Soak(t)
 	const fewStates = largeStates / 100
 	until := testenv.Search(t, 20)
 	for states := fewStates; states <= largeStates; states *= 10 {

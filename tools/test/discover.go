@@ -67,10 +67,13 @@ func (t *test) belongsTo(target testenv.Level) bool {
 		if t.race {
 			return t.level != testenv.LevelTest && t.level != testenv.LevelSoak
 		}
-		return t.shares > 0 || t.uses["Timed"] || t.uses[propertyTest]
+		return t.shares > 0 || t.needsSoak() || t.uses["Timed"] || t.uses[propertyTest]
 	}
 	return !t.race || t.level == testenv.LevelTest
 }
+
+// needsSoak reports whether only make soak runs the test, or a part of it.
+func (t *test) needsSoak() bool { return t.uses["Soak"] }
 
 // waitsForCI reports whether make test may leave the test, or a part of it, to make ci.
 func (t *test) waitsForCI() bool {
@@ -187,7 +190,7 @@ func (s *suite) read(files []string) ([]*test, error) {
 		if t.isFuzz() {
 			t.shares, t.uses[fuzzTest] = 1, true
 		}
-		if t.shares <= 0 && (t.uses["Search"] || t.uses["Soak"]) {
+		if t.shares <= 0 && t.uses["Search"] {
 			return nil, fmt.Errorf("%s would never search: call testenv.Search in the test itself, with a positive number", t.id())
 		}
 		if slices.Contains(declared[t.name].uses, "PastLoss") && testenv.LevelCI.Below(t.level) {

@@ -171,6 +171,18 @@ func TestSoakSharesItsTime(t *testing.T) {
 	p.want(false, "4  SOAKTIME=0s leaves no time", "no test has run")
 }
 
+func TestSoakRunsWhatLongLeaves(t *testing.T) {
+	testenv.CI(t)
+	p := newProject(t, map[string]string{"a": `
+		func TestQuick(t *testing.T) {}
+		func TestSlow(t *testing.T) { testenv.Soak(t); t.Fail() }
+		func TestSearch(t *testing.T) { testenv.Soak(t); testenv.Search(t, 1); t.Fail() }`})
+	p.level = testenv.LevelLong
+	p.want(true, "1 passed, 0 failed")
+	p.level, p.soakTime = testenv.LevelSoak, 0
+	p.want(false, "0 passed, 2 failed")
+}
+
 // TestMissingTool checks that a tool which a test needs through other functions stops a strict run before it begins.
 func TestMissingTool(t *testing.T) {
 	p := newProject(t, map[string]string{"a": `

@@ -166,11 +166,17 @@ func (t *test) soakStage() int {
 	return 3
 }
 
-// soak runs one test at a time. The tests of time limits come first, and get at most a quarter of the time if there
-// are searches. Each search then gets its share of the time that is left, so that later ones make up for an overrun.
+// soak runs one test at a time. Its time begins after the tests that are too slow for make long. The tests of time limits then get at
+// most a quarter of it if there are searches. Each search gets its share of what is left, so that later ones make up for an overrun.
 func (r *runner) soak(ctx context.Context, tests []*test) {
 	slices.SortStableFunc(tests, func(a, b *test) int { return cmp.Or(a.soakStage()-b.soakStage(), b.shares-a.shares) })
 	r.compile(ctx, tests)
+	isSlow := func(t *test) bool { return t.needsSoak() && t.shares == 0 }
+	for _, t := range only(tests, isSlow) {
+		r.report.begin(t.id())
+		r.execute(ctx, job{t}, 0)
+	}
+	tests = slices.DeleteFunc(tests, isSlow)
 	shares, end := 0, time.Now().Add(r.soakTime)
 	for _, t := range tests {
 		shares += t.shares
@@ -182,6 +188,9 @@ func (r *runner) soak(ctx context.Context, tests []*test) {
 			shares -= t.shares
 		} else if shares > 0 {
 			left -= r.soakTime * 3 / 4
+		}
+		if t.needsSoak() {
+			left = max(left, time.Second)
 		}
 		if left < time.Second {
 			r.report.add(skip(t, fmt.Sprintf("SOAKTIME=%v leaves no time for it", r.soakTime)))

@@ -22,8 +22,8 @@ type Level string
 const (
 	LevelTest Level = "test" // the quick tests, in their short form
 	LevelCI   Level = "ci"   // also the slower ones that every change must pass, in their short form
-	LevelLong Level = "long" // every test once, in full
-	LevelSoak Level = "soak" // timed searches and exact time limits, on an idle machine
+	LevelLong Level = "long" // also the other tests, in full, except those that take ten minutes
+	LevelSoak Level = "soak" // those, timed searches and exact time limits, on an idle machine
 )
 
 // Levels lists the levels from the lowest to the highest.
@@ -63,7 +63,7 @@ func leaveTo(t testing.TB, l Level) {
 
 func skipBelow(t testing.TB, l Level) {
 	t.Helper()
-	if level().Below(l) && (l == LevelSoak || !chosenByName()) {
+	if level().Below(l) && !chosenByName() {
 		t.Skip(Elsewhere + "make " + string(l))
 	}
 }
@@ -93,7 +93,7 @@ func PastLoss(t testing.TB) { pastLosses.Store(t.Name(), true) }
 // pastLosses has the names of the marked tests as its keys.
 var pastLosses sync.Map
 
-// Soak leaves a search that has no useful short form to make soak. The test must also call Search.
+// Soak leaves a test or a subtest to make soak, which runs it however short SOAKTIME is.
 func Soak(t testing.TB) {
 	t.Helper()
 	leaveTo(t, LevelSoak)
