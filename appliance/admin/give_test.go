@@ -236,10 +236,7 @@ func (x *site) step(n int) string {
 	host, name := fmt.Sprint("h", x.random.IntN(2)), fmt.Sprint("d", x.random.IntN(5))
 	h, free, op := x.hosts[host], s.Disk(name) == nil, x.random.IntN(12)
 	if len(x.disks) == 0 || free && op < 2 {
-		request := []api.NewDisk{{Host: host}, {Host: host}, {Open: true}, {}}[x.random.IntN(4)]
-		request.Name, request.Size = name, 1<<20
-		x.create(request, nil)
-		return fmt.Sprintf("create %s for %q, open: %t", name, request.Host, request.Open)
+		return x.createAny(name, host)
 	}
 	d := x.disks[x.random.IntN(len(x.disks))]
 	disk, snapshot := x.nameOf(d), fmt.Sprint("s", n)
@@ -261,7 +258,7 @@ func (x *site) step(n int) string {
 		return "nothing"
 	case op == 4 && free:
 		x.must(x.api.ChangeDisk(ctx, disk, api.DiskChange{Name: &name}))
-		return "rename " + disk + " to " + name
+		return "rename " + disk + " to " + name + x.reuse(disk, host)
 	case op == 5 && free:
 		x.must(x.api.CreateSnapshots(ctx, api.NewSnapshots{Disks: []string{disk}, Name: snapshot}))
 		x.create(api.NewDisk{Name: name, From: disk + "@" + snapshot}, d)
@@ -281,7 +278,23 @@ func (x *site) step(n int) string {
 		return fmt.Sprintf("give %s to %s, shared: %t", disk, host, op == 9)
 	}
 	x.must(nil, x.api.DeleteDisk(ctx, disk, api.DeleteDisk{Snapshots: true}))
-	return "delete " + disk
+	return "delete " + disk + x.reuse(disk, host)
+}
+
+// reuse sometimes creates a disk with a name that has just become free, and describes that. The name's target may still exist.
+func (x *site) reuse(name, host string) string {
+	if x.random.IntN(2) == 0 {
+		return ""
+	}
+	return ", and " + x.createAny(name, host)
+}
+
+// createAny creates a disk for the host, for everybody or for nobody, and describes that.
+func (x *site) createAny(name, host string) string {
+	request := []api.NewDisk{{Host: host}, {Host: host}, {Open: true}, {}}[x.random.IntN(4)]
+	request.Name, request.Size = name, 1<<20
+	x.create(request, nil)
+	return fmt.Sprintf("create %s for %q, open: %t", name, request.Host, request.Open)
 }
 
 // TestNobodyElseGetsADisk runs random operations on disks and hosts. After each, real logins must reach only the disks that were given to
