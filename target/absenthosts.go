@@ -130,6 +130,7 @@ func (e *entry) drain(ctx context.Context) {
 // hostFound records that a host, given by its name, has logged in here or at another node.
 func hostFound(s *Server, host login.Nexus) {
 	s.lostHosts.remove(host)
+	s.retryingHosts.remove(host)
 	s.expectedHosts.remove(host) // the HostRecord has no ISIDs
 	s.recorder.inherited.remove(host)
 	s.recorder.changed()
@@ -155,4 +156,16 @@ func (s *Server) ExpectedHosts() map[string]int {
 		count[e.target] = max(count[e.target], 1) // it may be in the set too
 	}
 	return count
+}
+
+// RetryingHosts returns, for each target, the initiators that have tried to resume a session within ReconnectWithin, although the
+// target excludes them or no longer exists. Such a host has not restarted. It goes on writing as soon as it is admitted.
+// The names are those that the initiators have claimed. RetryingHosts is safe for concurrent use.
+func (s *Server) RetryingHosts() map[string][]string {
+	s.retryingHosts.expire(time.Now())
+	names := map[string][]string{}
+	for _, h := range s.retryingHosts.all() {
+		names[h.Target] = append(names[h.Target], h.Initiator)
+	}
+	return names
 }

@@ -1,10 +1,13 @@
 package target
 
 import (
+	"slices"
 	"sync"
 	"testing"
 	"time"
 
+	"petal/target/iscsi"
+	"petal/target/serial"
 	"petal/tools/testenv"
 )
 
@@ -103,5 +106,27 @@ func TestWithdrawnTargetKeepsItsHosts(t *testing.T) {
 	}
 	if s.RemoveTarget(testTarget); len(s.LostHosts()) > 0 {
 		t.Errorf("after the removal, the lost hosts are %v", s.LostHosts())
+	}
+}
+
+// TestRetryingHosts checks that a refused login counts only if it resumes a session, and only for a while.
+func TestRetryingHosts(t *testing.T) {
+	testenv.PastLoss(t)
+	b := newBench(t, Config{})
+	b.server.RemoveTarget(testTarget)
+	for _, c := range []struct {
+		resumesAt serial.StatSN
+		want      []string
+	}{{1, nil}, {2, []string{testInitiator}}} {
+		host := dial(t, b.address)
+		host.resumesAt = c.resumesAt
+		host.wantLogin(1, iscsi.LoginNotFound)
+		if got := b.server.RetryingHosts()[testTarget]; !slices.Equal(got, c.want) {
+			t.Errorf("after a login that expects the status number %d, these hosts retry: %v", c.resumesAt, got)
+		}
+	}
+	b.server.retryingHosts.expire(time.Now().Add(2 * ReconnectWithin))
+	if got := b.server.RetryingHosts(); len(got) > 0 {
+		t.Errorf("later, these hosts retry: %v", got)
 	}
 }

@@ -26,6 +26,7 @@ type connection struct {
 	out       iscsi.Writer
 	auth      *authority
 	loginAuth guestAuthority // wraps auth during the login
+	resumes   bool           // the login continues a session that has lost its connection
 
 	reader, pump session.Runner // nil unless the connection has moved to an event loop
 }
@@ -92,6 +93,7 @@ func (x *connection) login() (*login.Result, login.Output) {
 			stage = csg
 		} else if first {
 			stage, x.loginAuth.isid = csg, h.LoginRequest().ISID()
+			x.resumes = resumesSession(h.LoginRequest())
 		}
 		request := *h
 		data, err := x.in.Data()
@@ -119,6 +121,10 @@ func (x *connection) login() (*login.Result, login.Output) {
 		}
 	}
 }
+
+// resumesSession reports whether a first login request acknowledges the responses of an earlier connection. open-iscsi does that when
+// it recovers a session (RFC 7143, section 11.12.9). A new session expects the number 0 or 1.
+func resumesSession(r iscsi.LoginRequest) bool { return r.ExpStatSN() > 1 }
 
 // limitStage starts the timeout for one stage of the login.
 func (x *connection) limitStage() {
@@ -152,6 +158,9 @@ func (x *connection) refuse(m *login.Machine, out login.Output) {
 	if out.Status == iscsi.LoginAuthFailure && x.auth.outdated() {
 		out.Status, out.Why = iscsi.LoginUnavailable, "the access settings changed during the login; the initiator can try again"
 		out.Header.LoginResponse().SetStatus(out.Status)
+	}
+	if x.resumes && (out.Status == iscsi.LoginForbidden || out.Status == iscsi.LoginNotFound) {
+		x.server.retryingHosts.add(login.Nexus{Initiator: x.auth.initiator, Target: x.auth.target})
 	}
 	who := m.Peer()
 	if who == "" {

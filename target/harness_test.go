@@ -11,6 +11,7 @@ import (
 
 	"petal/target/iscsi"
 	"petal/target/lun"
+	"petal/target/serial"
 )
 
 const (
@@ -100,13 +101,14 @@ func (b *bench) listen(tpgt uint16) string {
 // initiator is an initiator that sends and receives single PDUs. After the login, a test can send
 // any PDU.
 type initiator struct {
-	t     testing.TB
-	conn  net.Conn
-	in    *iscsi.Reader
-	out   iscsi.Writer
-	cmdSN uint32
-	itt   uint32
-	isid  iscsi.ISID // replaces the usual ISID, except for its last byte
+	resumesAt serial.StatSN // the ExpStatSN of its login
+	t         testing.TB
+	conn      net.Conn
+	in        *iscsi.Reader
+	out       iscsi.Writer
+	cmdSN     uint32
+	itt       uint32
+	isid      iscsi.ISID // replaces the usual ISID, except for its last byte
 }
 
 // dial connects to a portal.
@@ -149,6 +151,7 @@ func (i *initiator) sendLogin(isid byte, keys ...string) *iscsi.BHS {
 	id[5] = isid
 	l.SetISID(id)
 	l.SetCmdSN(1)
+	l.SetExpStatSN(i.resumesAt)
 	i.cmdSN = 1
 	i.send(&h, iscsi.AppendText(nil, text))
 	return &h

@@ -127,6 +127,8 @@ type Server struct {
 	attempts      attempts
 	lostHosts     absentHosts
 	expectedHosts absentHosts
+	// retryingHosts has the hosts that were lately refused when they tried to resume a session.
+	retryingHosts absentHosts
 	recorder      hostRecorder
 	rivalries     rivalries
 	moves         moves

@@ -41,6 +41,9 @@ func (a groups) ChangeGroup(ctx context.Context, name string, c api.GroupChange)
 	if err != nil {
 		return api.Group{}, err
 	}
+	if err := a.checkMayJoin(ctx, name, add); err != nil {
+		return api.Group{}, err
+	}
 	err = a.Commit(ctx, a.node.Submit(ctx, &metapb.ChangeGroup{Name: name, Add: add, Remove: remove}), "group changed", "group", name)
 	return describeGroup(a.node.State(), name), err
 }

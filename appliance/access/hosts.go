@@ -1,13 +1,13 @@
 package access
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"reflect"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"petal/appliance/api"
 	"petal/appliance/api/server"
@@ -95,6 +95,9 @@ func (a hosts) change(ctx context.Context, cmd *metapb.ChangeHost, c api.HostCha
 	cmd.InUse = true
 	if !c.Force {
 		if err := a.checkNobodyLockedOut(ctx, before, cmd); err != nil {
+			return err
+		}
+		if err := a.checkMayReturn(ctx, before, cmd); err != nil {
 			return err
 		}
 	}
@@ -202,7 +205,7 @@ func openAt(t *exports.Target, d *disks.Disk) bool {
 		slices.ContainsFunc(t.LUNs, func(l exports.LUN) bool { return l.Disk == d.ID && len(l.Mask) == 0 })
 }
 
-// checkNobodyLockedOut returns an error if the command would take a disk from an initiator that is logged in. Like
+// checkNobodyLockedOut returns an error if the command would take a disk from an initiator that may have it mounted. Like
 // checkUnused, it does not block logins.
 func (a hosts) checkNobodyLockedOut(ctx context.Context, s *meta.State, cmd *metapb.ChangeHost) error {
 	members := s.Initiators(cmd.Name)
@@ -217,6 +220,7 @@ func (a hosts) checkNobodyLockedOut(ctx context.Context, s *meta.State, cmd *met
 		}
 	}
 	after, _ := s.Apply(meta.Command(&metapb.ChangeHost{Name: cmd.Name, Take: cmd.Take, Delete: cmd.Delete})) // the proposal reports an error
+	askNodes := sync.OnceValues(func() (cluster.SessionCount, error) { return a.node.Sessions.Count(ctx) })
 	for _, x := range s.LUNsOfHost(cmd.Name) {
 		disk, losers := s.DiskByID(x.Disk).Name, cmd.Remove
 		if cmd.Delete || slices.Contains(cmd.Take, disk) {
@@ -229,23 +233,19 @@ func (a hosts) checkNobodyLockedOut(ctx context.Context, s *meta.State, cmd *met
 		if err := a.checkLogins(ctx, disk, x.Target.Name, loses, "unmount the disk on the host and log out first"); err != nil {
 			return err
 		}
-		if !slices.Contains(TargetsOf(after, x.Disk), x.Target.Name) {
-			if err := a.checkNoneAbsent(ctx, disk, x.Target.Name); err != nil {
-				return err
-			}
+		count, err := askNodes()
+		if err != nil {
+			return apierr.From(err)
+		}
+		step := unmapping
+		if slices.Contains(TargetsOf(after, x.Disk), x.Target.Name) {
+			step = Exclusion
+		}
+		if err := absentFrom(s, []string{x.Target.Name}, count).check(fmt.Sprintf("disk %q", disk), harmOfUnmap, step); err != nil {
+			return err
 		}
 	}
 	return nil
-}
-
-// checkNoneAbsent is checkTargetReleased for a disk that leaves a target in which other hosts may stay logged in.
-func (a hosts) checkNoneAbsent(ctx context.Context, disk, target string) error {
-	thing := fmt.Sprintf("disk %q", disk)
-	absent, err := a.checkUnused(ctx, thing, HarmOfRemoval, func(*meta.State) []string { return []string{target} })
-	if api.IsKind(err, api.InUse) { // checkLogins has judged the sessions
-		err = nil
-	}
-	return cmp.Or(err, absent.check(thing, harmOfUnmap, unmapping))
 }
 
 // checkLogins returns an error if an initiator that loses a disk is logged in to its target, or if a node does not answer.

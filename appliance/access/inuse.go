@@ -31,9 +31,9 @@ type Step int
 
 // The steps differ in the absent hosts that they can ignore.
 const (
-	// Deletion ignores the hosts that the access list shuts out, and those of a node that has been down for a while.
-	// The caller sets the LUNs aside, which keeps them out.
-	Deletion Step = iota
+	// Exclusion keeps a host away from a disk, through its LUN being set aside or through the rules of its target. It ignores the hosts
+	// that the access list shuts out already, and those of a node that has been down for a while.
+	Exclusion Step = iota
 	// unmapping takes a disk out of a target. The nodes then no longer know its absent hosts, so it ignores only those of a node that is down.
 	unmapping
 	// Rewind is a rollback or a shrink. It ignores no host, because the disk may be given to that host again.
@@ -68,10 +68,15 @@ func (a *core) checkUnused(ctx context.Context, thing, harm string, targets func
 	}
 	s := a.node.State()
 	list := targets(s)
+	return absentFrom(s, list, count), inUse(s.Nodes(), thing, harm, list, count)
+}
+
+// absentFrom finds the absent hosts of some targets in the answers of the nodes.
+func absentFrom(s *meta.State, targets []string, count cluster.SessionCount) (absent absentHosts) {
 	for _, member := range s.Nodes() {
 		at, answered := count.At[member.ID]
 		hosts := func(kind export.Absence) (n int) {
-			for _, name := range list {
+			for _, name := range targets {
 				n += at[kind.Key(name)]
 			}
 			return n
@@ -85,12 +90,12 @@ func (a *core) checkUnused(ctx context.Context, thing, harm string, targets func
 		if hosts(export.Expected) > 0 {
 			absent.expectedAt = append(absent.expectedAt, member.Name)
 		}
-		if !answered && len(list) > 0 && isDown(member) {
+		if !answered && len(targets) > 0 && isDown(member) {
 			absent.unknownAt = append(absent.unknownAt, member.Name)
 			absent.failingOver = count.DownFor < target.ReconnectWithin
 		}
 	}
-	return absent, inUse(s.Nodes(), thing, harm, list, count)
+	return absent
 }
 
 // CheckDiskUnused fails if an initiator is logged in to a target of the disk. harm describes the consequences of --force.
@@ -130,7 +135,7 @@ func downNodes(s *meta.State) (names []string) {
 // check returns an error if one of the hosts may have a disk mounted, and the step cannot ignore it.
 func (absent absentHosts) check(thing, harm string, step Step) error {
 	lostAt := absent.lostAt
-	if step == Deletion {
+	if step == Exclusion {
 		lostAt = absent.admittedAt
 	}
 	var why, advice string

@@ -71,6 +71,53 @@ func TestTakingFromAbsentHost(t *testing.T) {
 	succeeds(t)(a.api.ChangeHost(ctx, "web1", api.HostChange{RemoveDisks: []string{"one"}, Force: true}))
 }
 
+// TestTakingSharedDiskFromAbsentHost is TestTakingFromAbsentHost for a disk that stays in its target, where another host may change it.
+func TestTakingSharedDiskFromAbsentHost(t *testing.T) {
+	testenv.PastLoss(t)
+	a, ctx, must := serviceWithHosts(t), t.Context(), succeeds(t)
+	target := a.admit.DefaultTarget("one")
+	count := map[string]int{export.Lost.Key(target): 1}
+	a.node.Sessions.Serve(func() map[string]int { return count }, func(string) []string { return nil })
+	must(a.api.ChangeHost(ctx, "web2", api.HostChange{AddDisks: []string{"one"}, Shared: true}))
+	for _, c := range []api.HostChange{
+		{RemoveDisks: []string{"one"}},
+		{RemoveInitiators: a.node.State().Initiators("web1"), AddInitiators: []string{"iqn.2026-11.host:successor"}},
+	} {
+		_, err := a.api.ChangeHost(ctx, "web1", c)
+		if refusal, ok := errors.AsType[*api.Error](err); !ok || refusal.Code != api.HostAbsent {
+			t.Errorf("the error of %+v is %v", c, err)
+		}
+	}
+	count[export.ShutOut.Key(target)] = 1 // the absent host is a third one
+	must(a.api.ChangeHost(ctx, "web1", api.HostChange{RemoveDisks: []string{"one"}}))
+}
+
+// TestHostThatResumes tries each way to admit a host again while it retries the session that it had before it was shut out.
+func TestHostThatResumes(t *testing.T) {
+	testenv.PastLoss(t)
+	a, ctx, must := serviceWithHosts(t), t.Context(), succeeds(t)
+	target, old := a.admit.DefaultTarget("one"), a.node.State().Initiators("web1")[0]
+	must(a.api.ChangeHost(ctx, "web1", api.HostChange{RemoveDisks: []string{"one"}}))
+	must(a.api.ChangeHost(ctx, "web2", api.HostChange{AddDisks: []string{"one"}}))
+	key := export.Retrying.Key(target)
+	a.node.Sessions.Serve(func() map[string]int { return map[string]int{key: 1} },
+		func(name string) []string { return map[string][]string{key: {old}}[name] })
+	wantRefusal := func(_ any, err error) {
+		t.Helper()
+		if refusal, ok := errors.AsType[*api.Error](err); !ok || refusal.Code != api.HostResumes {
+			t.Errorf("the error is %v", err)
+		}
+	}
+	wantRefusal(a.api.SetACL(ctx, target, []string{"web2", old}))
+	wantRefusal(a.api.SetACL(ctx, target, nil))
+	wantRefusal(a.api.ShareDisk(ctx, "one", []string{"web1", "web2"}))
+	wantRefusal(a.api.ChangeGroup(ctx, "web2", api.GroupChange{Add: []string{old}}))
+	wantRefusal(a.api.ChangeHost(ctx, "web2", api.HostChange{AddInitiators: []string{old}}))
+	wantRefusal(a.api.ChangeHost(ctx, "web1", api.HostChange{AddDisks: []string{"one"}, Shared: true}))
+	must(a.api.SetACL(ctx, target, []string{"web2", "iqn.2026-11.host:other"}))
+	must(a.api.SetACL(api.Forced(ctx), target, []string{"web2", old}))
+}
+
 // TestRestoreAtLUNInUse checks that saved settings do not put a disk where the hosts of another one may still write.
 func TestRestoreAtLUNInUse(t *testing.T) {
 	testenv.PastLoss(t)

@@ -292,7 +292,7 @@ func (c *Client) SetACL(ctx context.Context, target string, initiators []string)
 	if initiators == nil {
 		initiators = []string{}
 	}
-	return get[Target](ctx, c, "PUT", targetPath(target)+"/acl", protocol.AclBody{Initiators: initiators})
+	return get[Target](ctx, c, "PUT", targetPath(target)+"/acl", protocol.AclBody{Initiators: initiators, Force: ctx.Value(protocol.ForceKey{}) != nil})
 }
 
 // SetCHAP sets or removes a target's account.

@@ -42,6 +42,7 @@ const (
 	HasSessions Code = "has_sessions" // the disk or target has iSCSI sessions
 	NodeSilent  Code = "node_silent"  // no session is known, but a node that may have one has not answered
 	HostAbsent  Code = "host_absent"  // there is no session, but a host may still have the disk mounted
+	HostResumes Code = "host_resumes" // a host that the request would admit is trying to resume an old session
 	Archived    Code = "archived"     // a file of a backup store must first be retrieved from an archive
 	DriveFilled Code = "drive_filled" // a stream was stopped at the space that a drive reserves for hosts
 )

@@ -140,3 +140,8 @@ const NotExported = "none"
 func IfVersion(ctx context.Context, version string) context.Context {
 	return context.WithValue(ctx, protocol.VersionKey{}, version)
 }
+
+// Forced returns a context under which SetACL does not fail with the code HostResumes. Nodes before petal 0.5 refuse such a request.
+func Forced(ctx context.Context) context.Context {
+	return context.WithValue(ctx, protocol.ForceKey{}, true)
+}

@@ -106,7 +106,9 @@ func (op *operation) plan(ctx context.Context, o Options) (p plan, err error) {
 		return p, errWritable(op.name)
 	case p.rules.Name != "":
 		o.Shared = o.Shared || p.disk.ReadOnly
-		if p.grant, err = p.rules.needed(o); err == nil && p.exclusive(o) {
+		if p.grant, err = p.rules.needed(o); p.grant != "" && len(op.note.Users()) > 0 { // its old sessions would resume
+			return p, errLostAccess(op.name)
+		} else if err == nil && p.exclusive(o) {
 			err = op.checkAlone(ctx, p.rules)
 		}
 		return p, err
@@ -119,6 +121,11 @@ func (op *operation) plan(ctx context.Context, o Options) (p plan, err error) {
 }
 
 const nodeAdvice = "on a host that is not a node, name a node with --node or PETAL_NODE, and give an access token"
+
+func errLostAccess(name string) error {
+	return &api.Error{Kind: api.InUse, Message: "this host has lost its access while using it, and would write old data",
+		Advice: "unmount or stop whatever uses " + host.LinkTo(name) + ", and run `petal detach " + name + "` first"}
+}
 
 func errWritable(name string) error {
 	return &api.Error{Kind: api.Invalid, Message: "it is not read-only",

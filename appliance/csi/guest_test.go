@@ -332,8 +332,13 @@ func TestGuestShutOut(t *testing.T) {
 		t.Error("a write has succeeded")
 	}
 	f.Close()
+	c.refuses(codes.FailedPrecondition, "trying to resume")(c.publish(p.volume, p.node, p.use))
 	p.stop()
 
+	eventually(t, "the old session is forgotten", func() bool {
+		_, err := c.publish(p.volume, p.node, p.use)
+		return err == nil
+	})
 	p = c.start(p.volume, "raw")
 	p.verify(data)
 	p.stop()

@@ -25,6 +25,7 @@ const (
 	Lost     Absence = "!"  // see target.Server.LostHosts
 	Expected Absence = "!!" // see target.Server.ExpectedHosts
 	ShutOut  Absence = "!-" // see target.Server.ShutOutHosts
+	Retrying Absence = "!+" // see target.Server.RetryingHosts; asking for the logins of this key yields their names
 )
 
 // Key returns the key of a target's entry. Nodes exchange no key that is longer than a target's name, so the longest names may share one.
@@ -53,11 +54,19 @@ func (e *Exporter) SessionCounts() map[string]int {
 	Expected.addTo(count, expected)
 	Lost.addTo(count, lost)
 	ShutOut.addTo(count, shutOut)
+	for name, hosts := range e.server.RetryingHosts() {
+		Retrying.addTo(count, map[string]int{name: len(hosts)})
+	}
 	return count
 }
 
-// loginsTo lists the initiators that are logged in to a target at this node. Each occurs once.
+// loginsTo lists the initiators that are logged in to a target at this node, or those that a key of Retrying counts. Each occurs once.
 func (e *Exporter) loginsTo(name string) (out []string) {
+	for at, hosts := range e.server.RetryingHosts() {
+		if Retrying.Key(at) == name {
+			return hosts
+		}
+	}
 	for _, s := range e.server.Sessions() {
 		if s.Target == name && !slices.Contains(out, s.Initiator) {
 			out = append(out, s.Initiator)

@@ -130,7 +130,7 @@ func attachAll(t *testing.T, root string) {
 		name string
 		test func(*testing.T, *demo, *guest, *guest)
 	}{
-		{"two hosts", attachTwoHosts}, {"in use", attachInUse}, {"LUNs with CHAP", attachLUNs}, {"host", attachHost},
+		{"two hosts", attachTwoHosts}, {"shut out", attachShutOut}, {"in use", attachInUse}, {"LUNs with CHAP", attachLUNs}, {"host", attachHost},
 		{"names", attachNames}, {"without the API", attachOffline}, {"killed", attachKilled}, {"node down", attachNodeDown},
 	} {
 		if !t.Run(c.name, func(t *testing.T) {
@@ -190,6 +190,31 @@ func attachTwoHosts(t *testing.T, d *demo, a, b *guest) {
 	}
 	b.must(t, "petal detach /dev/disk/petal/p-two && petal detach p-two")
 	d.wantUnexported("p-two")
+}
+
+// attachShutOut gives the disk of a host to another one and back, while the first has written to it and keeps it open.
+func attachShutOut(t *testing.T, d *demo, a, b *guest) {
+	const target, device = "iqn.2026-11.petal:p-moved", "/dev/disk/petal/p-moved"
+	d.well("disk", "create", "p-moved", "--size", "16MiB")
+	a.attach(t, "p-moved")
+	a.must(t, "exec 7<>"+device+" && echo stale >&7") // it stays in the page cache
+	d.well("target", "acl", target, "--add", b.name, "--remove", a.name)
+	b.must(t, "petal attach p-moved && echo fresh | dd of="+device+" conv=fsync")
+	d.awaitRetrying(target, a.name)
+	if o := d.petal("target", "acl", target, "--add", a.name); o.status != 5 || !strings.Contains(o.stderr, "trying to resume") {
+		t.Fatalf("admitting the first host again: status %d\n%s", o.status, o.stderr)
+	}
+	a.refuses(t, "petal attach p-moved --shared 7>&-", 5, "lost its access")
+	a.must(t, "dmsetup message $(dmsetup ls --target multipath | cut -f 1) 0 fail_if_no_path; exec 7>&-; petal detach p-moved")
+	a.must(t, "petal attach p-moved --shared && head -c 5 "+device+" | grep fresh && petal detach p-moved")
+	b.must(t, "petal detach p-moved")
+}
+
+// awaitRetrying waits until a node has refused a login of an initiator that a target has shut out.
+func (d *demo) awaitRetrying(target, initiator string) {
+	eventually(d.t, healLimit, initiator+" retries", func() bool {
+		return strings.Contains(d.well("events"), "initiator "+initiator+" was refused at target "+target)
+	})
 }
 
 func attachInUse(t *testing.T, d *demo, a, _ *guest) {

@@ -132,6 +132,9 @@ func IfVersion(ctx context.Context) string {
 	return version
 }
 
+// Forced reports whether the caller has used api.Forced.
+func Forced(ctx context.Context) bool { return ctx.Value(protocol.ForceKey{}) != nil }
+
 // withBoundDisks returns a context in which api.BoundDisks returns what the client has bound.
 func withBoundDisks(ctx context.Context, h http.Header) context.Context {
 	bound := map[string]string{}

@@ -47,6 +47,8 @@ type (
 	WarningsKey struct{}
 	// VersionKey is the key of the string that a client sends in VersionHeader.
 	VersionKey struct{}
+	// ForceKey marks a context that api.Forced has returned.
+	ForceKey struct{}
 	// DisksKey is the key of the map that a client sends in DiskHeader.
 	DisksKey struct{}
 	// DashboardKey marks a request that the dashboard has sent from within the node's process.
@@ -78,6 +80,7 @@ type (
 	}
 	AclBody struct {
 		Initiators []string `json:"initiators" scope:"host"`
+		Force      bool     `json:"force,omitempty" doc:"admit a host even if it is trying to resume an old session"`
 	}
 	HostsBody struct {
 		Initiators []string `json:"initiators" scope:"host" maxItems:"1024" nullable:"false" doc:"initiators and groups"`

@@ -1,0 +1,92 @@
+package access
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"petal/appliance/api"
+	"petal/appliance/api/server"
+	"petal/appliance/apierr"
+	"petal/appliance/export"
+	"petal/cluster/meta"
+	"petal/cluster/meta/exports"
+	"petal/cluster/meta/metapb"
+)
+
+// checkNoneResumes refuses to admit the hosts of an access list to some targets if one of them is trying to resume an old session there.
+// That host would write from its caches to a disk that another host or a rollback may have changed. A node that does not answer is
+// no obstacle, because a host with several paths also retries at others.
+func (a *core) checkNoneResumes(ctx context.Context, list []string, targets []string) error {
+	s := a.node.State()
+	targets = slices.DeleteFunc(slices.Clone(targets), func(name string) bool { return admitsAll(s, s.Target(name), list) })
+	if len(targets) == 0 || server.Forced(ctx) {
+		return nil
+	}
+	count, err := a.node.Sessions.Count(ctx)
+	if err != nil {
+		return apierr.From(err)
+	}
+	anywhere := map[string]int{}
+	for _, at := range count.At {
+		maps.Copy(anywhere, at)
+	}
+	for _, target := range targets {
+		key := export.Retrying.Key(target)
+		if anywhere[key] == 0 {
+			continue
+		}
+		retrying, err := a.node.Sessions.Logins(ctx, key)
+		if err != nil {
+			return apierr.From(err)
+		}
+		for _, name := range slices.Concat(slices.Collect(maps.Values(retrying.At))...) {
+			listed := len(list) == 0 || slices.Contains(s.Initiators(list...), name)
+			if listed && !admitsAll(s, s.Target(target), []string{name}) {
+				return errResumes(target, name)
+			}
+		}
+	}
+	return nil
+}
+
+// admitsAll reports whether the access list of t admits everybody whom another list admits. t may be nil.
+func admitsAll(s *meta.State, t *exports.Target, list []string) bool {
+	if t == nil || len(t.ACL) == 0 {
+		return t != nil
+	}
+	admitted := s.Initiators(t.ACL...)
+	return len(list) > 0 && !slices.ContainsFunc(s.Initiators(list...), func(name string) bool { return !slices.Contains(admitted, name) })
+}
+
+// checkMayJoin is checkNoneResumes for initiators that are added to a group or a host.
+func (a *core) checkMayJoin(ctx context.Context, group string, initiators []string) error {
+	if len(initiators) == 0 {
+		return nil
+	}
+	var targets []string
+	for _, t := range a.node.State().TargetsNaming(group) {
+		targets = append(targets, t.Name)
+	}
+	return a.checkNoneResumes(ctx, initiators, targets)
+}
+
+// checkMayReturn is checkNoneResumes for a change of a host.
+func (a hosts) checkMayReturn(ctx context.Context, s *meta.State, cmd *metapb.ChangeHost) error {
+	var targets []string
+	for _, g := range cmd.Give {
+		targets = append(targets, g.Target)
+	}
+	members := slices.Concat(s.Initiators(cmd.Name), cmd.Add)
+	return cmp.Or(a.checkNoneResumes(ctx, members, targets), a.checkMayJoin(ctx, cmd.Name, cmd.Add))
+}
+
+func errResumes(target, initiator string) error {
+	return &api.Error{Kind: api.InUse, Code: api.HostResumes,
+		Message: fmt.Sprintf("target %q: %s is trying to resume the session that it had before it lost access, and would write old data",
+			target, SomeNames([]string{initiator})),
+		Advice: "restart that host, or unmount the disk there and log out; if nothing has changed the disk since, " +
+			"use --force with `petal host set` or `petal target acl`"}
+}
