@@ -1,6 +1,7 @@
 package target
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -16,6 +17,7 @@ type absentHosts struct {
 	mu     sync.Mutex
 	hosts  map[login.Nexus]time.Time // when the session or the latest pause ended
 	swept  time.Time                 // when expire last went through the set
+	limit  int                       // if it is not zero, it replaces maxAbsentHosts
 	paused bool                      // no host can reconnect, so none expires
 }
 
@@ -31,6 +33,9 @@ const ReconnectWithin = 15 * time.Second
 // maxAbsentHosts limits the size of absentHosts. Beyond the limit, an arbitrary host is forgotten.
 const maxAbsentHosts = 4 * MaxSessions
 
+// maxRetryingHosts is a lower limit for the set to which any client can add names.
+const maxRetryingHosts = 2048
+
 // add records that a session has ended now.
 func (c *absentHosts) add(who login.Nexus) {
 	c.mu.Lock()
@@ -38,7 +43,7 @@ func (c *absentHosts) add(who login.Nexus) {
 	if c.hosts == nil {
 		c.hosts = map[login.Nexus]time.Time{}
 	}
-	if len(c.hosts) >= maxAbsentHosts {
+	if _, known := c.hosts[who]; !known && len(c.hosts) >= cmp.Or(c.limit, maxAbsentHosts) {
 		for h := range c.hosts {
 			delete(c.hosts, h)
 			break

@@ -160,6 +160,7 @@ func (x *connection) refuse(m *login.Machine, out login.Output) {
 		out.Header.LoginResponse().SetStatus(out.Status)
 	}
 	if x.resumes && (out.Status == iscsi.LoginForbidden || out.Status == iscsi.LoginNotFound) {
+		x.server.retryingHosts.expire(time.Now())
 		x.server.retryingHosts.add(login.Nexus{Initiator: x.auth.initiator, Target: x.auth.target})
 	}
 	who := m.Peer()

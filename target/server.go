@@ -171,6 +171,7 @@ func New(cfg Config) *Server {
 	s := &Server{cfg: cfg, log: cfg.Log, targets: map[string]*served{}, shared: session.NewShared(cfg.TotalBudget)}
 	s.sessions.init()
 	s.halfOpen.limit = maxHalfOpen
+	s.retryingHosts.limit = maxRetryingHosts
 	s.moves.guests, s.moves.due = map[login.Nexus]*guest{}, map[nexus]*entry{}
 	if err := s.moves.redirections.open(cfg.Moving); err != nil {
 		s.log.Warn("cannot read the list of sessions that were moved to other nodes; "+

@@ -243,8 +243,7 @@ func (a Admission) GiveToHost(ctx context.Context, host string, d *disks.Disk) e
 	if host == "" {
 		return nil
 	}
-	ctx = api.Forced(meta.BindNames(ctx, d)) // an old session would not find the disk, whose LUN is not one that was set aside
-	_, err := hosts(a).ChangeHost(ctx, host, api.HostChange{AddDisks: []string{d.Name}, RequireCHAP: []string{d.Name}})
+	_, err := hosts(a).ChangeHost(meta.BindNames(ctx, d), host, api.HostChange{AddDisks: []string{d.Name}, RequireCHAP: []string{d.Name}})
 	if e, ok := errors.AsType[*api.Error](err); ok {
 		return &api.Error{Kind: e.Kind, Code: e.Code, Message: fmt.Sprintf("disk %q exists, but host %s did not get it: %s", d.Name, host, e.Message),
 			Advice: fmt.Sprintf("%s; then run `petal host set %s --add-disk %s`", cmp.Or(e.Advice, "check `petal status`"), host, d.Name)}

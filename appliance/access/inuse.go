@@ -46,12 +46,13 @@ type absentHosts struct {
 	admittedAt  []string // those of them that would admit it again
 	expectedAt  []string // the nodes that expect one back; see target.Server.ExpectedHosts
 	unknownAt   []string // the nodes that are down, and so cannot tell
+	retrying    bool     // a host that is shut out is trying to resume its session
 	failingOver bool     // one of those nodes has only just gone down, so its hosts may be about to log in at another
 }
 
 // mayReturn reports whether the LUNs of these hosts must not be given to other disks.
 func (absent absentHosts) mayReturn() bool {
-	return len(absent.lostAt)+len(absent.expectedAt)+len(absent.unknownAt) > 0
+	return absent.retrying || len(absent.lostAt)+len(absent.expectedAt)+len(absent.unknownAt) > 0
 }
 
 // checkUnused returns an error if initiators are logged in to certain targets, at any node. The last argument
@@ -90,6 +91,7 @@ func absentFrom(s *meta.State, targets []string, count cluster.SessionCount) (ab
 		if hosts(export.Expected) > 0 {
 			absent.expectedAt = append(absent.expectedAt, member.Name)
 		}
+		absent.retrying = absent.retrying || hosts(export.Retrying) > 0
 		if !answered && len(targets) > 0 && isDown(member) {
 			absent.unknownAt = append(absent.unknownAt, member.Name)
 			absent.failingOver = count.DownFor < target.ReconnectWithin

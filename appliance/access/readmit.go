@@ -12,6 +12,7 @@ import (
 	"petal/appliance/apierr"
 	"petal/appliance/export"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/exports"
 	"petal/cluster/meta/metapb"
 )
@@ -77,10 +78,18 @@ func (a *core) checkMayJoin(ctx context.Context, group string, initiators []stri
 func (a hosts) checkMayReturn(ctx context.Context, s *meta.State, cmd *metapb.ChangeHost) error {
 	var targets []string
 	for _, g := range cmd.Give {
-		targets = append(targets, g.Target)
+		if mayBeMounted(s, s.Disk(g.Disk)) {
+			targets = append(targets, g.Target)
+		}
 	}
 	members := slices.Concat(s.Initiators(cmd.Name), cmd.Add)
 	return cmp.Or(a.checkNoneResumes(ctx, members, targets), a.checkMayJoin(ctx, cmd.Name, cmd.Add))
+}
+
+// mayBeMounted reports whether a host may still have a device for a disk. An old session does not find any other disk, because the LUN
+// that it knows has been set aside.
+func mayBeMounted(s *meta.State, d *disks.Disk) bool {
+	return len(s.Exports(d.ID)) > 0 || s.HasLUNSetAside(d.ID)
 }
 
 func errResumes(target, initiator string) error {
@@ -88,5 +97,5 @@ func errResumes(target, initiator string) error {
 		Message: fmt.Sprintf("target %q: %s is trying to resume the session that it had before it lost access, and would write old data",
 			target, SomeNames([]string{initiator})),
 		Advice: "restart that host, or unmount the disk there and log out; if nothing has changed the disk since, " +
-			"use --force with `petal host set` or `petal target acl`"}
+			"`petal host set` and `petal target acl` admit it with --force"}
 }

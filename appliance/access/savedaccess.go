@@ -74,7 +74,9 @@ func (a targets) restoreTarget(ctx context.Context, s *meta.State, x api.SavedTa
 		err = &api.Error{Kind: api.NotFound, Advice: "give a node that name, with node.name in its petal.toml",
 			Message: fmt.Sprintf("target %q was offered only by %s, which this cluster lacks", x.Name, phrase.Named("node", x.Nodes))}
 	case t == nil:
-		err = a.node.Targets.Recreate(ctx, x.Name, want, x.WithDisk)
+		if err = a.checkNoneResumes(ctx, want.Initiators, []string{x.Name}); err == nil {
+			err = a.node.Targets.Recreate(ctx, x.Name, want, x.WithDisk)
+		}
 	default:
 		err = a.checkWithin(t, want)
 	}

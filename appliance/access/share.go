@@ -49,6 +49,11 @@ func (a shares) ShareDisk(ctx context.Context, name string, initiators []string)
 	if err := checkShareVersion(state, d, server.IfVersion(ctx)); err != nil {
 		return api.Share{}, err
 	}
+	if mayBeMounted(state, d) {
+		if err := a.checkNoneResumes(ctx, hosts, []string{at}); err != nil {
+			return api.Share{}, err
+		}
+	}
 	if d.WriteBack {
 		_, err = a.node.UpdateDisk(ctx, name, cluster.DiskChange{WriteBack: new(false)})
 	}

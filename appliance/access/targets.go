@@ -183,6 +183,9 @@ func (a targets) SetACL(ctx context.Context, name string, initiators []string) (
 	if err != nil {
 		return api.Target{}, err
 	}
+	if err := a.checkNoneResumes(ctx, list, []string{t.Name}); err != nil {
+		return api.Target{}, err
+	}
 	if err = a.setACL(ctx, t, list, server.IfVersion(ctx)); err == nil {
 		a.admit.warnWithoutCHAP(ctx, t.Name, "")
 	}
@@ -191,9 +194,6 @@ func (a targets) SetACL(ctx context.Context, name string, initiators []string) (
 
 // setACL replaces the access list of t. Unless version is empty, the target must still have that version.
 func (a *core) setACL(ctx context.Context, t *exports.Target, list []string, version string) error {
-	if err := a.checkNoneResumes(ctx, list, []string{t.Name}); err != nil {
-		return err
-	}
 	next := *t
 	next.ACL = list
 	if err := a.admit.admitHosts(ctx, t, &next, nil); err != nil {

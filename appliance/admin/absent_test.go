@@ -32,13 +32,14 @@ func TestLUNOfAbsentHost(t *testing.T) {
 		}{
 			{"none", nil, 0},
 			{"shut out", map[string]int{export.Lost.Key(copyTarget): 1, export.ShutOut.Key(copyTarget): 1}, 1},
+			{"retrying", map[string]int{export.Retrying.Key(copyTarget): 1}, 1},
 			{"lost", map[string]int{export.Lost.Key(copyTarget): 1}, 1},
 			{"moving", map[string]int{export.Expected.Key(copyTarget): 1}, 1},
 		} {
 			t.Run(name+"/"+c.host, func(t *testing.T) {
 				x := newExportedCopy(t)
 				x.sessions(func() map[string]int { return c.count })
-				allowed := c.host == "none" || name == "delete the disk" && c.host == "shut out"
+				allowed := c.host == "none" || c.host == "retrying" || name == "delete the disk" && c.host == "shut out"
 				if err := remove(x.client, false); allowed != (err == nil) || !allowed && !api.IsKind(err, api.InUse) {
 					t.Fatalf("without force: %v", err)
 				}
@@ -98,7 +99,6 @@ func TestHostThatResumes(t *testing.T) {
 	a, ctx, must := serviceWithHosts(t), t.Context(), succeeds(t)
 	target, old := a.admit.DefaultTarget("one"), a.node.State().Initiators("web1")[0]
 	must(a.api.ChangeHost(ctx, "web1", api.HostChange{RemoveDisks: []string{"one"}}))
-	must(a.api.ChangeHost(ctx, "web2", api.HostChange{AddDisks: []string{"one"}}))
 	key := export.Retrying.Key(target)
 	a.node.Sessions.Serve(func() map[string]int { return map[string]int{key: 1} },
 		func(name string) []string { return map[string][]string{key: {old}}[name] })
@@ -108,6 +108,9 @@ func TestHostThatResumes(t *testing.T) {
 			t.Errorf("the error is %v", err)
 		}
 	}
+	wantRefusal(a.api.ShareDisk(ctx, "one", []string{"web1"}))
+	wantRefusal(nil, a.api.RestoreAccess(ctx, api.SavedAccess{Target: &api.SavedTarget{Name: target}}))
+	must(a.api.ChangeHost(ctx, "web2", api.HostChange{AddDisks: []string{"one"}}))
 	wantRefusal(a.api.SetACL(ctx, target, []string{"web2", old}))
 	wantRefusal(a.api.SetACL(ctx, target, nil))
 	wantRefusal(a.api.ShareDisk(ctx, "one", []string{"web1", "web2"}))
@@ -115,6 +118,9 @@ func TestHostThatResumes(t *testing.T) {
 	wantRefusal(a.api.ChangeHost(ctx, "web2", api.HostChange{AddInitiators: []string{old}}))
 	wantRefusal(a.api.ChangeHost(ctx, "web1", api.HostChange{AddDisks: []string{"one"}, Shared: true}))
 	must(a.api.SetACL(ctx, target, []string{"web2", "iqn.2026-11.host:other"}))
+	must(nil, a.api.DeleteDisk(ctx, "one", api.DeleteDisk{}))
+	wantRefusal(a.api.RestoreTrash(ctx, a.node.State().Trash()[0].Name, api.Restore{Host: "web1"}))
+	must(a.api.ChangeHost(ctx, "web2", api.HostChange{AddDisks: []string{"one"}}))
 	must(a.api.SetACL(api.Forced(ctx), target, []string{"web2", old}))
 }
 

@@ -74,7 +74,7 @@ type HostChange struct {
 	System           string   `json:"system,omitempty" enum:"linux,windows,esxi,proxmox"`
 	RenewCHAP        bool     `json:"renew_chap,omitempty" doc:"replace the CHAP secret; the host must run its script again before its next login"`
 	Shared           bool     `json:"shared,omitempty" doc:"give the disks even if other hosts can write to them, and turn off their write caches"`
-	Force            bool     `json:"force,omitempty" doc:"make the change even if it takes a disk from an initiator that is logged in"`
+	Force            bool     `json:"force,omitempty" doc:"make the change even if the host may still have a disk mounted that it loses or gets back"`
 }
 
 // HostScript holds the commands that connect a host to its disks.
@@ -171,7 +171,7 @@ func (h HostClient) Change(ctx context.Context, name string, change HostChange) 
 	return get[Host](ctx, h.c, "PATCH", hostPath(name), change)
 }
 
-// Remove takes all disks from a host, and deletes the host. Unless force is true, it refuses a host that is logged in.
+// Remove takes all disks from a host, and deletes the host. Unless force is true, it refuses a host that may have one mounted.
 func (h HostClient) Remove(ctx context.Context, name string, force bool) error {
 	path := hostPath(name)
 	if force {

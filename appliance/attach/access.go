@@ -200,8 +200,8 @@ func (op *operation) setList(ctx context.Context, r rules, g grant, edit func([]
 	ctx = api.IfVersion(ctx, r.Version)
 	if g == inMask {
 		_, err = op.Node.MaskLUN(ctx, r.Name, r.lun.Number, edit(r.lun.Initiators))
-	} else if _, err = op.Node.SetACL(ctx, r.Name, edit(r.Initiators)); CodeOf(err) == api.HostResumes && len(op.note.Connected()) == 0 {
-		_, err = op.Node.SetACL(api.Forced(ctx), r.Name, edit(r.Initiators)) // this host has just ended those sessions
+	} else {
+		_, err = op.Node.SetACL(ctx, r.Name, edit(r.Initiators))
 	}
 	if op.overtaken(ctx, r, err) {
 		return nil

@@ -218,10 +218,13 @@ func (op *operation) carryOut(ctx context.Context, p plan, o Options) error {
 	return op.save()
 }
 
+// retriesForgotten is longer than the nodes remember that a host has tried to resume a session.
+const retriesForgotten = 20 * time.Second
+
 // admit brings the note up to date, and grants the access that the plan asks for. Another host may change the same list
 // at the same time, so admit plans again after each change. It returns the first plan that needs no grant.
 func (op *operation) admit(ctx context.Context, p plan, o Options) (_ plan, err error) {
-	for exported := false; ; {
+	for exported, began := false, time.Now(); ; {
 		if op.note.Paths = cmp.Or(o.Paths, op.note.Paths, DefaultPaths); !p.online {
 			return p, nil
 		}
@@ -239,8 +242,9 @@ func (op *operation) admit(ctx context.Context, p plan, o Options) (_ plan, err 
 		} else if err = op.export(ctx, p.disk, o); (api.IsKind(err, api.Exists) || api.IsKind(err, api.Unavailable)) && !exported {
 			err = nil // another host has just created the target
 		}
-		exported = exported || p.rules.Name == ""
-		if err == nil {
+		if CodeOf(err) == api.HostResumes && time.Since(began) < retriesForgotten { // this host may have just ended its old sessions
+			err = pause(ctx, time.Second)
+		} else if exported = exported || p.rules.Name == ""; err == nil {
 			err = op.awaitRivals(ctx, p.began)
 		}
 		if err == nil {

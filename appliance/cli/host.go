@@ -25,7 +25,7 @@ var hostCommand = group("host", "register the machines that use disks, and conne
 	hostScriptCommand, hostSetCommand,
 	spec{name: "remove", usage: "take all disks from a host, and forget it", args: "HOST",
 		description: `The disks keep their data. A disk that no other host may use is no longer exported.`,
-		flags:       nodeFlags(&cli.BoolFlag{Name: "force", Usage: "remove it even if it is logged in"}),
+		flags:       nodeFlags(&cli.BoolFlag{Name: "force", Usage: "remove it even if it may have a disk mounted"}),
 		run: func(c *call) error {
 			return c.done("removed", c.arg(0), c.node().Hosts().Remove(c.ctx(), c.arg(0), c.Bool("force")))
 		}},
@@ -110,7 +110,7 @@ After adding a disk or an initiator, run the host's script again.`,
 		&cli.StringSliceFlag{Name: "remove-initiator", Usage: "remove the machine with the iSCSI `NAME`"},
 		&cli.StringFlag{Name: "system", Usage: "the host runs `SYSTEM`: linux, windows, esxi or proxmox"},
 		&cli.BoolFlag{Name: "renew-chap", Usage: "replace its CHAP secret"},
-		&cli.BoolFlag{Name: "force", Usage: "make the change even if an initiator that is logged in loses a disk"},
+		&cli.BoolFlag{Name: "force", Usage: "make the change even if the host may still have the disk mounted"},
 	),
 	run: runHostSet,
 }

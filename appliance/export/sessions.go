@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"petal/appliance/bounded"
@@ -62,10 +63,8 @@ func (e *Exporter) SessionCounts() map[string]int {
 
 // loginsTo lists the initiators that are logged in to a target at this node, or those that a key of Retrying counts. Each occurs once.
 func (e *Exporter) loginsTo(name string) (out []string) {
-	for at, hosts := range e.server.RetryingHosts() {
-		if Retrying.Key(at) == name {
-			return hosts
-		}
+	if strings.HasPrefix(name, string(Retrying)) {
+		return e.retryingAt(name)
 	}
 	for _, s := range e.server.Sessions() {
 		if s.Target == name && !slices.Contains(out, s.Initiator) {
@@ -74,6 +73,16 @@ func (e *Exporter) loginsTo(name string) (out []string) {
 	}
 	slices.Sort(out)
 	return out
+}
+
+// retryingAt returns the initiators that a key of Retrying counts.
+func (e *Exporter) retryingAt(key string) []string {
+	for name, hosts := range e.server.RetryingHosts() {
+		if Retrying.Key(name) == key {
+			return hosts
+		}
+	}
+	return nil
 }
 
 // storeTimeout limits the wait for a file of the target. It is well below the 15 s for which Linux waits for a login.

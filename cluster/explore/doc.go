@@ -85,5 +85,5 @@
 //
 // TestWalks makes random walks through larger cases, each to a final state. TestMutationsAreFound breaks one rule at
 // a time (M1 to M17 of docs/internals/protocol.md, and parts of R6, R7, R9 and membership changes) and checks that the
-// search detects it. `make long` and `make soak` run TestLarge.
+// search detects it. `make soak` runs TestLarge.
 package explore

@@ -180,8 +180,8 @@ func TestMutationsApply(t *testing.T) {
 // TestMutations checks that the simulator finds each bug within -mutationtime, or that its test in foundBy fails. It tries the bugs that
 // -mutations names. In make soak it tries all in a random order, and skips those for which no time is left.
 func TestMutations(t *testing.T) {
-	if *mutationFlag == "" {
-		testenv.Soak(t)
+	if *mutationFlag == "" && !testenv.Soaking() {
+		t.Skip(testenv.Elsewhere + "make soak, unless -mutations names some")
 	}
 	until, chosen := testenv.Search(t, 120), slices.Clone(mutations)
 	if names := strings.Split(*mutationFlag, ","); *mutationFlag != "" && *mutationFlag != "all" {
