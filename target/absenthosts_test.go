@@ -125,7 +125,13 @@ func TestRetryingHosts(t *testing.T) {
 			t.Errorf("after a login that expects the status number %d, these hosts retry: %v", c.resumesAt, got)
 		}
 	}
-	b.server.retryingHosts.expire(time.Now().Add(2 * ReconnectWithin))
+	set := &b.server.retryingHosts // its times move into the past, so that RetryingHosts itself must notice their age
+	set.mu.Lock()
+	set.swept = set.swept.Add(-ReconnectWithin)
+	for host, refused := range set.hosts {
+		set.hosts[host] = refused.Add(-ReconnectWithin)
+	}
+	set.mu.Unlock()
 	if got := b.server.RetryingHosts(); len(got) > 0 {
 		t.Errorf("later, these hosts retry: %v", got)
 	}

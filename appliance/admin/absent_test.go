@@ -118,7 +118,7 @@ func TestHostThatResumes(t *testing.T) {
 	wantRefusal(a.api.ChangeHost(ctx, "web2", api.HostChange{AddInitiators: []string{old}}))
 	wantRefusal(a.api.ChangeHost(ctx, "web1", api.HostChange{AddDisks: []string{"one"}, Shared: true}))
 	must(a.api.SetACL(ctx, target, []string{"web2", "iqn.2026-11.host:other"}))
-	must(nil, a.api.DeleteDisk(ctx, "one", api.DeleteDisk{}))
+	must(nil, a.api.DeleteDisk(ctx, "one", api.DeleteDisk{Snapshots: true}))
 	wantRefusal(a.api.RestoreTrash(ctx, a.node.State().Trash()[0].Name, api.Restore{Host: "web1"}))
 	must(a.api.ChangeHost(ctx, "web2", api.HostChange{AddDisks: []string{"one"}}))
 	must(a.api.SetACL(api.Forced(ctx), target, []string{"web2", old}))

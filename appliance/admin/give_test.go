@@ -163,10 +163,17 @@ func (x *site) addHost(name string) {
 	x.hosts[name] = h
 }
 
-// create makes a disk, which is meant for the request's host or else for the hosts of its source.
+// create makes a disk, which is meant for the request's host or else for the hosts of its source. Unless the request names a target, the disk
+// must get a new one.
 func (x *site) create(n api.NewDisk, source *siteDisk) *siteDisk {
+	before := x.node.State()
 	x.must(x.api.CreateDisk(x.t.Context(), n))
 	d := &siteDisk{id: x.node.State().Disk(n.Name).ID, open: n.Open, hosts: map[*siteHost]bool{}}
+	for _, at := range x.node.State().Exports(d.id) {
+		if n.Target == "" && before.Target(at.Target) != nil {
+			x.t.Errorf("disk %s is exported through %s, which existed before it", n.Name, at.Target)
+		}
+	}
 	if n.Host != "" {
 		d.hosts[x.hosts[n.Host]] = true
 	} else if source != nil {
@@ -302,6 +309,18 @@ func (x *site) createAny(name, host string) string {
 func TestNobodyElseGetsADisk(t *testing.T) {
 	testenv.PastLoss(t)
 	testenv.CI(t)
+	for what, n := range map[string]api.NewDisk{"for another host": {Host: "h1"}, "for everybody": {Open: true}} { // few seeds reach these cases
+		t.Run("the former name of a disk, "+what, func(t *testing.T) {
+			x := newSite(t)
+			x.addHost("h0")
+			x.addHost("h1")
+			n.Name, n.Size = "d0", 1<<20
+			x.create(api.NewDisk{Name: n.Name, Size: n.Size, Host: "h0"}, nil)
+			x.must(x.api.ChangeDisk(t.Context(), n.Name, api.DiskChange{Name: new("renamed")}))
+			x.create(n, nil)
+			x.check()
+		})
+	}
 	for seed := range uint64(testenv.Scale(4, 40)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			x := newSite(t)
@@ -333,6 +352,22 @@ func TestUndoInSharedTarget(t *testing.T) {
 	second.logins[x.hosts["a"]] = api.Export{Target: renamed, LUN: 1}
 	x.must(x.api.RestoreTrash(ctx, "second", api.Restore{}))
 	x.check()
+}
+
+// TestUndoInRestrictedTarget checks that an open disk does not return open if its target was restricted while the disk was in the trash.
+func TestUndoInRestrictedTarget(t *testing.T) {
+	x, ctx := newSite(t), t.Context()
+	at := x.admit.DefaultTarget("first")
+	first := x.create(api.NewDisk{Name: "first", Size: 1 << 20, Open: true}, nil)
+	second := x.create(api.NewDisk{Name: "second", Size: 1 << 20, Open: true, Target: at}, nil)
+	x.must(nil, x.api.DeleteDisk(ctx, "second", api.DeleteDisk{}))
+	x.must(x.api.SetACL(ctx, at, []string{"iqn.2026-11.host:chosen"}))
+	first.open, second.open = false, false
+	x.must(x.api.RestoreTrash(ctx, "second", api.Restore{}))
+	x.check()
+	if x.reached(at, "iqn.2026-11.host:chosen", "", "")[1] != second {
+		t.Error("the disk has not returned to its LUN")
+	}
 }
 
 // TestNothingIsOpenByDefault makes each request that would export a disk to hosts that it does not name.
