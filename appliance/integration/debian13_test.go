@@ -88,8 +88,10 @@ func TestAttachBesideArray(t *testing.T) {
 	g.must(t, `rm /etc/multipath/conf.d/{other,blacklist}.conf && petal attach demo && await maps 'PETAL 18 chk' &&
 		[ ! -e /etc/multipath/conf.d/petal.generated.conf ] && overrides && await tmo 1`)
 	g.refuses(t, "petal attach demo", 0, "sets no_path_retry to fail", "an old write can overwrite")
+	g.refuses(t, "petal detach demo && petal attach demo", 1, "an old write can overwrite")
+	g.must(t, "rm /etc/multipath/conf.d/z.conf && multipathd reconfigure all && settled")
 	// With open-iscsi 2.1.10, a login succeeds, but iscsiadm waits forever.
-	g.must(t, `petal detach demo && mkdir /run/old && cat >/run/old/iscsiadm <<'END' && chmod +x /run/old/iscsiadm
+	g.must(t, `mkdir /run/old && cat >/run/old/iscsiadm <<'END' && chmod +x /run/old/iscsiadm
 #!/bin/bash
 [ "$1" != --version ] || exec echo iscsiadm version 2.1.10
 /usr/sbin/iscsiadm "$@" || exit

@@ -32,7 +32,7 @@ fill() {
 }
 make_sources() { # /run/stick stands for another device
 	mkdir /run/stick
-	head -c 64 /dev/urandom >/run/stick/key
+	(umask 077; head -c 64 /dev/urandom >/run/stick/key)
 	printf '#!/bin/sh\nexec base64 /run/stick/key\n' >/root/program
 	chmod 700 /root/program
 }
