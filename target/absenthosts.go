@@ -118,6 +118,15 @@ func countByTarget(hosts []login.Nexus) map[string]int {
 	return count
 }
 
+// namesByTarget returns the initiator names of the hosts of each target.
+func namesByTarget(hosts []login.Nexus) map[string][]string {
+	names := map[string][]string{}
+	for _, h := range hosts {
+		names[h.Target] = append(names[h.Target], h.Initiator)
+	}
+	return names
+}
+
 // shutsOut reports whether the access list of a host's target omits that host.
 func shutsOut(s *Server, host login.Nexus) bool {
 	s.mu.RLock()
@@ -145,9 +154,9 @@ func hostFound(s *Server, host login.Nexus) {
 // logout of their own accord. Targets without such hosts are omitted. Config.Hosts keeps the numbers across restarts.
 func (s *Server) LostHosts() map[string]int { return countByTarget(s.lostHosts.all()) }
 
-// ShutOutHosts counts those of the LostHosts that cannot return, because the access list omits them.
-func (s *Server) ShutOutHosts() map[string]int {
-	return countByTarget(slices.DeleteFunc(s.lostHosts.all(), func(h login.Nexus) bool { return !shutsOut(s, h) }))
+// ShutOutHosts returns, for each target, the names of those LostHosts that cannot return, because the access list omits them.
+func (s *Server) ShutOutHosts() map[string][]string {
+	return namesByTarget(slices.DeleteFunc(s.lostHosts.all(), func(h login.Nexus) bool { return !shutsOut(s, h) }))
 }
 
 // ExpectedHosts is like LostHosts, but counts only sessions that ended within ReconnectWithin. It includes the hosts that have logged out
@@ -168,9 +177,5 @@ func (s *Server) ExpectedHosts() map[string]int {
 // The names are those that the initiators have claimed. RetryingHosts is safe for concurrent use.
 func (s *Server) RetryingHosts() map[string][]string {
 	s.retryingHosts.expire(time.Now())
-	names := map[string][]string{}
-	for _, h := range s.retryingHosts.all() {
-		names[h.Target] = append(names[h.Target], h.Initiator)
-	}
-	return names
+	return namesByTarget(s.retryingHosts.all())
 }

@@ -239,7 +239,7 @@ func (a hosts) checkNobodyLockedOut(ctx context.Context, s *meta.State, cmd *met
 		}
 		step := unmapping
 		if slices.Contains(TargetsOf(after, x.Disk), x.Target.Name) {
-			step = Exclusion
+			step = exclusion
 		}
 		if err := absentFrom(s, []string{x.Target.Name}, count).check(fmt.Sprintf("disk %q", disk), harmOfUnmap, step); err != nil {
 			return err

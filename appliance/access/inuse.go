@@ -31,10 +31,11 @@ type Step int
 
 // The steps differ in the absent hosts that they can ignore.
 const (
-	// Exclusion keeps a host away from a disk, through its LUN being set aside or through the rules of its target. It ignores the hosts
-	// that the access list shuts out already, and those of a node that has been down for a while.
-	Exclusion Step = iota
-	// unmapping takes a disk out of a target. The nodes then no longer know its absent hosts, so it ignores only those of a node that is down.
+	// Deletion ignores the hosts of a node that has been down for a while. The caller sets the LUNs aside, which keeps them out.
+	Deletion Step = iota
+	// exclusion takes a disk from a host, but leaves it in its target. It also ignores the hosts that are shut out, because the nodes go on knowing them.
+	exclusion
+	// unmapping takes a disk out of a target. It ignores the hosts of any node that is down.
 	unmapping
 	// Rewind is a rollback or a shrink. It ignores no host, because the disk may be given to that host again.
 	Rewind
@@ -44,10 +45,11 @@ const (
 type absentHosts struct {
 	lostAt      []string // the nodes that know a host that has not logged out
 	admittedAt  []string // those of them that would admit it again
+	shutOut     bool     // one of these hosts would not be admitted again
 	expectedAt  []string // the nodes that expect one back; see target.Server.ExpectedHosts
 	unknownAt   []string // the nodes that are down, and so cannot tell
-	retrying    bool     // a host that is shut out is trying to resume its session
 	failingOver bool     // one of those nodes has only just gone down, so its hosts may be about to log in at another
+	retrying    bool     // a host that is shut out is trying to resume its session
 }
 
 // mayReturn reports whether the LUNs of these hosts must not be given to other disks.
@@ -91,6 +93,7 @@ func absentFrom(s *meta.State, targets []string, count cluster.SessionCount) (ab
 		if hosts(export.Expected) > 0 {
 			absent.expectedAt = append(absent.expectedAt, member.Name)
 		}
+		absent.shutOut = absent.shutOut || hosts(export.ShutOut) > 0
 		absent.retrying = absent.retrying || hosts(export.Retrying) > 0
 		if !answered && len(targets) > 0 && isDown(member) {
 			absent.unknownAt = append(absent.unknownAt, member.Name)
@@ -137,7 +140,7 @@ func downNodes(s *meta.State) (names []string) {
 // check returns an error if one of the hosts may have a disk mounted, and the step cannot ignore it.
 func (absent absentHosts) check(thing, harm string, step Step) error {
 	lostAt := absent.lostAt
-	if step == Exclusion {
+	if step == exclusion {
 		lostAt = absent.admittedAt
 	}
 	var why, advice string
@@ -151,6 +154,9 @@ func (absent absentHosts) check(thing, harm string, step Step) error {
 		code = api.NodeSilent
 		why, advice = "a node has just gone down, and its hosts may be about to log in at another one", "try again"
 	case len(lostAt) > 0:
+		if absent.shutOut && step == unmapping {
+			code = api.HostShutOut
+		}
 		why = "a host has left " + phrase.And(lostAt) + " without logging out, and may still have the disk mounted"
 		advice = "reconnect that host and log it out; or make sure that it is switched off or has restarted"
 	case len(absent.unknownAt) > 0 && step == Rewind:

@@ -58,7 +58,7 @@ func TestHostsOfDeadNode(t *testing.T) {
 	testenv.PastLoss(t)
 	for _, recent := range []bool{false, true} {
 		absent := absentHosts{unknownAt: []string{"n2"}, failingOver: recent}
-		for _, step := range []Step{Exclusion, Rewind} {
+		for _, step := range []Step{Deletion, Rewind} {
 			err := absent.check("disk", "", step)
 			if api.IsKind(err, api.InUse) != (recent || step == Rewind) || !absent.mayReturn() {
 				t.Errorf("recent death: %v, step: %v, error: %v", recent, step, err)

@@ -17,9 +17,9 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// checkNoneResumes refuses to admit the hosts of an access list to some targets if one of them is trying to resume an old session there.
-// That host would write from its caches to a disk that another host or a rollback may have changed. A node that does not answer is
-// no obstacle, because a host with several paths also retries at others.
+// checkNoneResumes refuses to admit the hosts of an access list to some targets if one of them has lost its access there without logging out.
+// Unless that host has restarted, it would write from its caches to a disk that another host or a rollback may have changed. A node that
+// does not answer is no obstacle, because a host with several paths is also known at others.
 func (a *core) checkNoneResumes(ctx context.Context, list []string, targets []string) error {
 	s := a.node.State()
 	targets = slices.DeleteFunc(slices.Clone(targets), func(name string) bool { return admitsAll(s, s.Target(name), list) })
@@ -34,19 +34,20 @@ func (a *core) checkNoneResumes(ctx context.Context, list []string, targets []st
 	for _, at := range count.At {
 		maps.Copy(anywhere, at)
 	}
-	for _, target := range targets {
-		key := export.Retrying.Key(target)
-		if anywhere[key] == 0 {
-			continue
-		}
-		retrying, err := a.node.Sessions.Logins(ctx, key)
-		if err != nil {
-			return apierr.From(err)
-		}
-		for _, name := range slices.Concat(slices.Collect(maps.Values(retrying.At))...) {
-			listed := len(list) == 0 || slices.Contains(s.Initiators(list...), name)
-			if listed && !admitsAll(s, s.Target(target), []string{name}) {
-				return errResumes(target, name)
+	for _, kind := range []export.Absence{export.Retrying, export.ShutOut} { // programs that force past the second must learn of the first
+		for _, target := range targets {
+			if anywhere[kind.Key(target)] == 0 {
+				continue
+			}
+			absent, err := a.node.Sessions.Logins(ctx, kind.Key(target))
+			if err != nil {
+				return apierr.From(err)
+			}
+			for _, name := range slices.Concat(slices.Collect(maps.Values(absent.At))...) {
+				listed := len(list) == 0 || slices.Contains(s.Initiators(list...), name)
+				if listed && !admitsAll(s, s.Target(target), []string{name}) {
+					return errResumes(kind, target, name)
+				}
 			}
 		}
 	}
@@ -92,10 +93,13 @@ func mayBeMounted(s *meta.State, d *disks.Disk) bool {
 	return len(s.Exports(d.ID)) > 0 || s.HasLUNSetAside(d.ID)
 }
 
-func errResumes(target, initiator string) error {
+func errResumes(kind export.Absence, target, initiator string) error {
+	who := fmt.Sprintf("target %q: %s", target, SomeNames([]string{initiator}))
+	if kind == export.ShutOut {
+		return &api.Error{Kind: api.InUse, Code: api.HostShutOut, Message: who + " has lost its access without logging out, and may write old data",
+			Advice: "add --force if that host has restarted since, or if nothing has changed the disk"}
+	}
 	return &api.Error{Kind: api.InUse, Code: api.HostResumes,
-		Message: fmt.Sprintf("target %q: %s is trying to resume the session that it had before it lost access, and would write old data",
-			target, SomeNames([]string{initiator})),
-		Advice: "restart that host, or unmount the disk there and log out; if nothing has changed the disk since, " +
-			"`petal host set` and `petal target acl` admit it with --force"}
+		Message: who + " is trying to resume the session that it had before it lost access, and would write old data",
+		Advice:  "restart that host, or unmount the disk there and log out; add --force only if nothing has changed the disk since"}
 }

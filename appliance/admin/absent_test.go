@@ -39,7 +39,7 @@ func TestLUNOfAbsentHost(t *testing.T) {
 			t.Run(name+"/"+c.host, func(t *testing.T) {
 				x := newExportedCopy(t)
 				x.sessions(func() map[string]int { return c.count })
-				allowed := c.host == "none" || c.host == "retrying" || name == "delete the disk" && c.host == "shut out"
+				allowed := c.host == "none" || c.host == "retrying"
 				if err := remove(x.client, false); allowed != (err == nil) || !allowed && !api.IsKind(err, api.InUse) {
 					t.Fatalf("without force: %v", err)
 				}
@@ -93,18 +93,23 @@ func TestTakingSharedDiskFromAbsentHost(t *testing.T) {
 	must(a.api.ChangeHost(ctx, "web1", api.HostChange{RemoveDisks: []string{"one"}}))
 }
 
-// TestHostThatResumes tries each way to admit a host again while it retries the session that it had before it was shut out.
+// TestHostThatResumes tries each way to admit a host again that was shut out while it had a session.
 func TestHostThatResumes(t *testing.T) {
 	testenv.PastLoss(t)
+	t.Run("it retries", func(t *testing.T) { admitAgain(t, export.Retrying, api.HostResumes) })
+	t.Run("it is silent", func(t *testing.T) { admitAgain(t, export.ShutOut, api.HostShutOut) })
+}
+
+func admitAgain(t *testing.T, kind export.Absence, code api.Code) {
 	a, ctx, must := serviceWithHosts(t), t.Context(), succeeds(t)
 	target, old := a.admit.DefaultTarget("one"), a.node.State().Initiators("web1")[0]
 	must(a.api.ChangeHost(ctx, "web1", api.HostChange{RemoveDisks: []string{"one"}}))
-	key := export.Retrying.Key(target)
+	key := kind.Key(target)
 	a.node.Sessions.Serve(func() map[string]int { return map[string]int{key: 1} },
 		func(name string) []string { return map[string][]string{key: {old}}[name] })
 	wantRefusal := func(_ any, err error) {
 		t.Helper()
-		if refusal, ok := errors.AsType[*api.Error](err); !ok || refusal.Code != api.HostResumes {
+		if refusal, ok := errors.AsType[*api.Error](err); !ok || refusal.Code != code {
 			t.Errorf("the error is %v", err)
 		}
 	}
@@ -118,7 +123,7 @@ func TestHostThatResumes(t *testing.T) {
 	wantRefusal(a.api.ChangeHost(ctx, "web2", api.HostChange{AddInitiators: []string{old}}))
 	wantRefusal(a.api.ChangeHost(ctx, "web1", api.HostChange{AddDisks: []string{"one"}, Shared: true}))
 	must(a.api.SetACL(ctx, target, []string{"web2", "iqn.2026-11.host:other"}))
-	must(nil, a.api.DeleteDisk(ctx, "one", api.DeleteDisk{Snapshots: true}))
+	must(nil, a.api.DeleteDisk(ctx, "one", api.DeleteDisk{Snapshots: true, Force: true}))
 	wantRefusal(a.api.RestoreTrash(ctx, a.node.State().Trash()[0].Name, api.Restore{Host: "web1"}))
 	must(a.api.ChangeHost(ctx, "web2", api.HostChange{AddDisks: []string{"one"}}))
 	must(a.api.SetACL(api.Forced(ctx), target, []string{"web2", old}))

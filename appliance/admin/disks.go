@@ -285,7 +285,7 @@ func (a diskService) DeleteDisk(ctx context.Context, name string, o api.DeleteDi
 	}
 	inUse := o.Force
 	if !o.Force {
-		mayReturn, err := a.admit.CheckReleased(ctx, d, access.HarmOfRemoval, access.Exclusion)
+		mayReturn, err := a.admit.CheckReleased(ctx, d, access.HarmOfRemoval, access.Deletion)
 		if err != nil {
 			return err
 		}

@@ -158,12 +158,10 @@ func TestAbsentHost(t *testing.T) {
 		}
 		x.want([]byte{1, 2, 1, 1}[i])
 		x.sessions(func() map[string]int { return shutOut })
-		if i < 3 { // the host may be admitted again
-			if _, err := operation(); !api.IsKind(err, api.InUse) {
-				t.Fatalf("operation %d beside a host that is shut out: %v", i, err)
-			}
-			x.sessions(func() map[string]int { return nil })
+		if _, err := operation(); !api.IsKind(err, api.InUse) { // the host may be admitted again
+			t.Fatalf("operation %d beside a host that is shut out: %v", i, err)
 		}
+		x.sessions(func() map[string]int { return nil })
 		succeeds(t)(operation())
 	}
 }

@@ -137,6 +137,9 @@ func (c *Client) send(ctx context.Context, method, path string, body io.Reader) 
 	if version, _ := ctx.Value(protocol.VersionKey{}).(string); version != "" {
 		req.Header.Set(protocol.VersionHeader, `"`+version+`"`)
 	}
+	if ctx.Value(protocol.ForceKey{}) != nil {
+		req.Header.Set(protocol.ForceHeader, "yes")
+	}
 	for name, id := range BoundDisks(ctx) {
 		req.Header.Add(protocol.DiskHeader, name+"="+id)
 	}
@@ -292,7 +295,7 @@ func (c *Client) SetACL(ctx context.Context, target string, initiators []string)
 	if initiators == nil {
 		initiators = []string{}
 	}
-	return get[Target](ctx, c, "PUT", targetPath(target)+"/acl", protocol.AclBody{Initiators: initiators, Force: ctx.Value(protocol.ForceKey{}) != nil})
+	return get[Target](ctx, c, "PUT", targetPath(target)+"/acl", protocol.AclBody{Initiators: initiators})
 }
 
 // SetCHAP sets or removes a target's account.

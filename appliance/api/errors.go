@@ -39,12 +39,13 @@ type Code string
 
 // The codes. Archived belongs to the kind Invalid, DriveFilled to NoSpace, and the others to InUse.
 const (
-	HasSessions Code = "has_sessions" // the disk or target has iSCSI sessions
-	NodeSilent  Code = "node_silent"  // no session is known, but a node that may have one has not answered
-	HostAbsent  Code = "host_absent"  // there is no session, but a host may still have the disk mounted
-	HostResumes Code = "host_resumes" // a host that the request would admit is trying to resume an old session
-	Archived    Code = "archived"     // a file of a backup store must first be retrieved from an archive
-	DriveFilled Code = "drive_filled" // a stream was stopped at the space that a drive reserves for hosts
+	HasSessions Code = "has_sessions"  // the disk or target has iSCSI sessions
+	NodeSilent  Code = "node_silent"   // no session is known, but a node that may have one has not answered
+	HostAbsent  Code = "host_absent"   // there is no session, but a host may still have the disk mounted
+	HostShutOut Code = "host_shut_out" // the request would admit or forget a host that has lost its access without logging out
+	HostResumes Code = "host_resumes"  // a host that the request would admit is trying to resume an old session
+	Archived    Code = "archived"      // a file of a backup store must first be retrieved from an archive
+	DriveFilled Code = "drive_filled"  // a stream was stopped at the space that a drive reserves for hosts
 )
 
 // Error is the body of every response that reports a failure.
@@ -52,7 +53,7 @@ type Error struct {
 	Kind    Kind   `json:"kind"`
 	Message string `json:"message" doc:"what happened, and to which object"`
 	Advice  string `json:"hint,omitempty" doc:"what to do about it"`
-	Code    Code   `json:"code,omitempty" doc:"the cause, for programs: has_sessions, node_silent, host_absent, archived or drive_filled; most errors have none"`
+	Code    Code   `json:"code,omitempty" doc:"the cause, for programs: has_sessions, node_silent, host_absent, host_shut_out, host_resumes, archived or drive_filled; most errors have none"`
 }
 
 func (e *Error) Error() string { return e.Message }

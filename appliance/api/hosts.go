@@ -141,7 +141,8 @@ func IfVersion(ctx context.Context, version string) context.Context {
 	return context.WithValue(ctx, protocol.VersionKey{}, version)
 }
 
-// Forced returns a context under which SetACL does not fail with the code HostResumes. Nodes before petal 0.5 refuse such a request.
+// Forced returns a context under which SetACL, ShareDisk and ChangeGroup admit a host that has lost its access without logging out.
+// They otherwise fail with the code HostShutOut or HostResumes, because that host may write old data.
 func Forced(ctx context.Context) context.Context {
 	return context.WithValue(ctx, protocol.ForceKey{}, true)
 }

@@ -3,7 +3,6 @@ package attach
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -256,8 +255,13 @@ func (op *operation) revoke(ctx context.Context, n note) error {
 		if op.overtaken(ctx, r, err) {
 			return op.revoke(ctx, n)
 		}
-		if e, ok := errors.AsType[*api.Error](err); ok && e.Code == api.HostAbsent {
+		switch CodeOf(err) {
+		case api.HostAbsent:
 			force = true // the list admits only this host, which has closed a broken path without a logout
+		case api.HostShutOut:
+			op.warn("this host stays in the access list of target %s, because an earlier host has lost the disk without logging out; "+
+				"once that has restarted, run `petal target delete %[1]s --force`", r.Name)
+			return nil
 		}
 		if !api.IsKind(err, api.InUse) || pause(ctx, 200*time.Millisecond) != nil {
 			return err

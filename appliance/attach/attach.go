@@ -224,7 +224,8 @@ const retriesForgotten = 20 * time.Second
 // admit brings the note up to date, and grants the access that the plan asks for. Another host may change the same list
 // at the same time, so admit plans again after each change. It returns the first plan that needs no grant.
 func (op *operation) admit(ctx context.Context, p plan, o Options) (_ plan, err error) {
-	for exported, began := false, time.Now(); ; {
+	began := time.Now()
+	for exported, forced := false, false; ; {
 		if op.note.Paths = cmp.Or(o.Paths, op.note.Paths, DefaultPaths); !p.online {
 			return p, nil
 		}
@@ -242,9 +243,13 @@ func (op *operation) admit(ctx context.Context, p plan, o Options) (_ plan, err 
 		} else if err = op.export(ctx, p.disk, o); (api.IsKind(err, api.Exists) || api.IsKind(err, api.Unavailable)) && !exported {
 			err = nil // another host has just created the target
 		}
-		if CodeOf(err) == api.HostResumes && time.Since(began) < retriesForgotten { // this host may have just ended its old sessions
+		switch code := CodeOf(err); {
+		case code == api.HostResumes && time.Since(began) < retriesForgotten: // this host may have just ended its old sessions
 			err = pause(ctx, time.Second)
-		} else if exported = exported || p.rules.Name == ""; err == nil {
+		case code == api.HostShutOut && !forced: // the plan has shown that nothing on this host uses the disk
+			ctx, forced, err = api.Forced(ctx), true, nil
+		case err == nil:
+			exported = exported || p.rules.Name == ""
 			err = op.awaitRivals(ctx, p.began)
 		}
 		if err == nil {

@@ -26,7 +26,7 @@ initiators that the new list would exclude, and asks for confirmation at a termi
 		&cli.StringSliceFlag{Name: "remove", Usage: "remove `INITIATOR|GROUP` from the list (may be repeated)"},
 		&cli.BoolFlag{Name: "clear", Usage: "empty the list first; the subnets are not changed"},
 		&cli.StringSliceFlag{Name: "subnet", Usage: "allow logins only from `SUBNET`[,...], such as 192.0.2.0/24, or from all"},
-		&cli.BoolFlag{Name: "force", Usage: "admit a host even if it is trying to resume an old session"},
+		readmitFlag(),
 	),
 	run: runTargetACL,
 }
@@ -72,11 +72,19 @@ func changeACL(c *call, node *api.Client, t api.Target) (api.Target, error) {
 	if err := confirmLostAccess(c, node, t.Name, nil, list, "this ends the sessions of initiators that are not in the list"); err != nil {
 		return t, err
 	}
-	ctx := api.IfVersion(c.ctx(), t.Version)
+	return node.SetACL(api.IfVersion(admitting(c), t.Version), t.Name, list)
+}
+
+func readmitFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "force", Usage: "admit a host even if it has lost its access without logging out"}
+}
+
+// admitting returns the context for a request of a command that has the readmitFlag.
+func admitting(c *call) context.Context {
 	if c.Bool("force") {
-		ctx = api.Forced(ctx)
+		return api.Forced(c.ctx())
 	}
-	return node.SetACL(ctx, t.Name, list)
+	return c.ctx()
 }
 
 // changedACL returns the access list of a target with the flags applied.

@@ -14,7 +14,7 @@ var groupCommand = group("group", "manage named groups of initiators",
 		name: "add", usage: "add initiators to a group, creating it if necessary", args: "GROUP INITIATOR...",
 		description: `A group can be used wherever an initiator can: in access lists, in LUN masks, and as the
 owner of a CHAP account. A change to the group takes effect in all of them.`,
-		flags: nodeFlags(),
+		flags: nodeFlags(readmitFlag()),
 		run:   func(c *call) error { return changeGroup(c, api.GroupChange{Add: c.split(c.Args().Tail(), nil)}) },
 	},
 	spec{
@@ -45,7 +45,7 @@ func runGroupRemove(c *call) error {
 func changeGroup(c *call, change api.GroupChange) error {
 	empty := func(name string) bool { return name == "" }
 	change.Add, change.Remove = slices.DeleteFunc(change.Add, empty), slices.DeleteFunc(change.Remove, empty)
-	g, err := c.node().ChangeGroup(c.ctx(), c.arg(0), change)
+	g, err := c.node().ChangeGroup(admitting(c), c.arg(0), change)
 	return show(c, g, err, func(w io.Writer, g api.Group) { showGroups(w, []api.Group{g}) })
 }
 

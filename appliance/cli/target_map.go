@@ -124,7 +124,7 @@ To restrict the disk, it sets the target's access list. If the target has other 
 sets the LUN's mask instead. It then prints the settings that the hosts need.
 
 To add or remove a host, run the command again with the whole list, or change the group.`,
-	flags: nodeFlags(&cli.StringSliceFlag{Name: "allow", Usage: "the hosts, as `INITIATOR|GROUP`[,...]"}),
+	flags: nodeFlags(&cli.StringSliceFlag{Name: "allow", Usage: "the hosts, as `INITIATOR|GROUP`[,...]"}, readmitFlag()),
 	run:   runTargetShare,
 }
 
@@ -148,7 +148,7 @@ func runTargetShare(c *call) error {
 	if err != nil {
 		return err
 	}
-	share, err := node.ShareDisk(ctx, d.Name, node.Hosts().Substitute(ctx, t, *to))
+	share, err := node.ShareDisk(admitting(c), d.Name, node.Hosts().Substitute(ctx, t, *to))
 	return show(c, share, err, func(w io.Writer, share api.Share) {
 		chap := "off"
 		if share.CHAP {

@@ -143,3 +143,8 @@ func require(pairs ...string) error {
 	}
 	return nil
 }
+
+func hasCode(err error, code api.Code) bool {
+	e, ok := errors.AsType[*api.Error](err)
+	return ok && e.Code == code
+}

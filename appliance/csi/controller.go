@@ -136,14 +136,23 @@ func (c *controller) deleteVolume(ctx context.Context, petal *api.Client, id str
 		_, err = petal.ChangeDisk(ctx, id, api.DiskChange{Name: new(id + goneSuffix)})
 		return err
 	}
-	return petal.DeleteDisk(ctx, id, api.DeleteDisk{})
+	return deleteUnpublished(ctx, petal, id)
+}
+
+// deleteUnpublished deletes a disk that admits no machine. One that Kubernetes has given up for lost is no obstacle.
+func deleteUnpublished(ctx context.Context, petal *api.Client, disk string) error {
+	err := petal.DeleteDisk(ctx, disk, api.DeleteDisk{})
+	if hasCode(err, api.HostAbsent) {
+		return petal.DeleteDisk(ctx, disk, api.DeleteDisk{Force: true})
+	}
+	return err
 }
 
 // reap deletes the disk of a deleted volume if it has no snapshots left but those of policies.
 func (c *controller) reap(ctx context.Context, petal *api.Client, id string) error {
 	d, err := petal.Disk(ctx, id+goneSuffix)
 	if err == nil && d.Snapshots == d.PolicySnapshots {
-		err = petal.DeleteDisk(ctx, d.Name, api.DeleteDisk{})
+		err = deleteUnpublished(ctx, petal, d.Name)
 	}
 	return unlessMissing(err)
 }

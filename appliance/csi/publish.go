@@ -154,7 +154,12 @@ func (c *controller) admit(
 			return none, err
 		}
 	}
-	return petal.ShareDisk(api.IfVersion(ctx, t.Version), d.Name, append(hostsOf(t), host, c.nobody()))
+	ctx, hosts := api.IfVersion(ctx, t.Version), append(hostsOf(t), host, c.nobody())
+	share, err := petal.ShareDisk(ctx, d.Name, hosts)
+	if hasCode(err, api.HostShutOut) { // the machine runs pods again, and retries no old session
+		return petal.ShareDisk(api.Forced(ctx), d.Name, hosts)
+	}
+	return share, err
 }
 
 // ownTarget returns the target of a volume. It fails if the disk has several targets or the target has

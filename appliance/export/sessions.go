@@ -21,12 +21,12 @@ import (
 // session with a target, but may still use it. No target name begins with these prefixes, so older nodes ignore the entries.
 type Absence string
 
-// These are the kinds of absence. Each begins with Lost.
+// These are the kinds of absence. Each begins with Lost. Asking for the logins of a key of ShutOut or Retrying yields the names of its hosts.
 const (
 	Lost     Absence = "!"  // see target.Server.LostHosts
 	Expected Absence = "!!" // see target.Server.ExpectedHosts
 	ShutOut  Absence = "!-" // see target.Server.ShutOutHosts
-	Retrying Absence = "!+" // see target.Server.RetryingHosts; asking for the logins of this key yields their names
+	Retrying Absence = "!+" // see target.Server.RetryingHosts
 )
 
 // Key returns the key of a target's entry. Nodes exchange no key that is longer than a target's name, so the longest names may share one.
@@ -43,6 +43,24 @@ func (a Absence) addTo(count, hosts map[string]int) {
 	}
 }
 
+// namesAt returns the hosts that the entry with a key counts.
+func (a Absence) namesAt(key string, hosts map[string][]string) (names []string) {
+	for name, list := range hosts {
+		if a.Key(name) == key {
+			names = append(names, list...)
+		}
+	}
+	return names
+}
+
+func lengths(hosts map[string][]string) map[string]int {
+	count := map[string]int{}
+	for name, list := range hosts {
+		count[name] = len(list)
+	}
+	return count
+}
+
 // SessionCounts counts this node's sessions by target. Discovery sessions have the empty name.
 func (e *Exporter) SessionCounts() map[string]int {
 	shutOut := e.server.ShutOutHosts() // first, so that it counts no host that the others lack
@@ -54,17 +72,18 @@ func (e *Exporter) SessionCounts() map[string]int {
 	maps.Copy(lost, e.server.LostHosts())
 	Expected.addTo(count, expected)
 	Lost.addTo(count, lost)
-	ShutOut.addTo(count, shutOut)
-	for name, hosts := range e.server.RetryingHosts() {
-		Retrying.addTo(count, map[string]int{name: len(hosts)})
-	}
+	ShutOut.addTo(count, lengths(shutOut))
+	Retrying.addTo(count, lengths(e.server.RetryingHosts()))
 	return count
 }
 
-// loginsTo lists the initiators that are logged in to a target at this node, or those that a key of Retrying counts. Each occurs once.
+// loginsTo lists the initiators that are logged in to a target at this node, or those that a key of an Absence counts. Each occurs once.
 func (e *Exporter) loginsTo(name string) (out []string) {
-	if strings.HasPrefix(name, string(Retrying)) {
-		return e.retryingAt(name)
+	switch {
+	case strings.HasPrefix(name, string(ShutOut)):
+		return ShutOut.namesAt(name, e.server.ShutOutHosts())
+	case strings.HasPrefix(name, string(Retrying)):
+		return Retrying.namesAt(name, e.server.RetryingHosts())
 	}
 	for _, s := range e.server.Sessions() {
 		if s.Target == name && !slices.Contains(out, s.Initiator) {
@@ -73,16 +92,6 @@ func (e *Exporter) loginsTo(name string) (out []string) {
 	}
 	slices.Sort(out)
 	return out
-}
-
-// retryingAt returns the initiators that a key of Retrying counts.
-func (e *Exporter) retryingAt(key string) []string {
-	for name, hosts := range e.server.RetryingHosts() {
-		if Retrying.Key(name) == key {
-			return hosts
-		}
-	}
-	return nil
 }
 
 // storeTimeout limits the wait for a file of the target. It is well below the 15 s for which Linux waits for a login.

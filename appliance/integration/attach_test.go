@@ -206,8 +206,8 @@ func attachShutOut(t *testing.T, d *demo, a, b *guest) {
 	}
 	a.refuses(t, "petal attach p-moved --shared 7>&-", 5, "lost its access")
 	a.must(t, "dmsetup message $(dmsetup ls --target multipath | cut -f 1) 0 fail_if_no_path; exec 7>&-; petal detach p-moved")
+	b.refuses(t, "petal detach p-moved", 0, "stays in the access list")
 	a.must(t, "petal attach p-moved --shared && head -c 5 "+device+" | grep fresh && petal detach p-moved")
-	b.must(t, "petal detach p-moved")
 }
 
 // awaitRetrying waits until a node has refused a login of an initiator that a target has shut out.

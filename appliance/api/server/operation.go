@@ -156,6 +156,9 @@ func (o *operation) serve(h huma.Context, next func(huma.Context)) {
 	c.version = strings.Trim(r.Header.Get(protocol.VersionHeader), `"*`)
 	c.record.Err = errAborted // until end is called
 	ctx := withBoundDisks(context.WithValue(r.Context(), callKey{}, c), r.Header)
+	if r.Header.Get(protocol.ForceHeader) == "yes" {
+		ctx = api.Forced(ctx)
+	}
 	c.ctx, c.cancel = context.WithCancelCause(o.router.attribute(ctx, c.Name, c.address))
 	defer c.cancel(nil)
 	defer c.audit()

@@ -111,9 +111,6 @@ func hostRoutes(s api.Service) []route {
 		{operator, ofGroup, "DELETE /v1/groups/{name}", "delete group", nameAction(s.DeleteGroup)},
 		{operator, ofTarget, "PUT /v1/targets/{name}/acl", "set acl",
 			nameBody(func(ctx context.Context, target string, b protocol.AclBody) (api.Target, error) {
-				if b.Force {
-					ctx = api.Forced(ctx)
-				}
 				return s.SetACL(ctx, target, b.Initiators)
 			})},
 		{operator, ofTarget, "PUT /v1/targets/{name}/luns/{lun}/mask", "mask lun", result(func(ctx context.Context, in *byMask) (api.Target, error) {

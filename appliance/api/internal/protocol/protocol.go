@@ -19,6 +19,8 @@ const (
 	WarningHeader = "Petal-Warning"
 	// VersionHeader carries the version of a target on which a change depends, in double quotes.
 	VersionHeader = "If-Match"
+	// ForceHeader is "yes" if a request may admit a host that has lost its access without logging out.
+	ForceHeader = "Petal-Force"
 	// DiskHeader carries NAME=ID for a disk that the request must not confuse with another one. It may be repeated.
 	DiskHeader = "Petal-Disk"
 	// ErrorTrailer follows a download that failed midway. It carries an api.Error as JSON, quoted as in Go.
@@ -47,7 +49,7 @@ type (
 	WarningsKey struct{}
 	// VersionKey is the key of the string that a client sends in VersionHeader.
 	VersionKey struct{}
-	// ForceKey marks a context that api.Forced has returned.
+	// ForceKey marks the context of a request that has ForceHeader.
 	ForceKey struct{}
 	// DisksKey is the key of the map that a client sends in DiskHeader.
 	DisksKey struct{}
@@ -80,7 +82,6 @@ type (
 	}
 	AclBody struct {
 		Initiators []string `json:"initiators" scope:"host"`
-		Force      bool     `json:"force,omitempty" doc:"admit a host even if it is trying to resume an old session"`
 	}
 	HostsBody struct {
 		Initiators []string `json:"initiators" scope:"host" maxItems:"1024" nullable:"false" doc:"initiators and groups"`
