@@ -11,6 +11,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -286,10 +288,22 @@ func TestStuckGuest(t *testing.T) {
 	}
 }
 
-// guestsPinned begins at random, so that the guests of several tests spread over the processors.
-var guestsPinned = rand.IntN(1024)
+// guestsOn counts the guests of all tests that are pinned to a CPU.
+func guestsOn(cpu int) (guests int) {
+	processes, _ := os.ReadDir("/proc")
+	for _, p := range processes {
+		pid, _ := strconv.Atoi(p.Name())
+		name, _ := os.ReadFile("/proc/" + p.Name() + "/comm")
+		group, _ := unix.Getpgid(pid)
+		var set unix.CPUSet
+		if string(name) == "linux.uml\n" && group == pid && unix.SchedGetaffinity(pid, &set) == nil && set.Count() == 1 && set.IsSet(cpu) {
+			guests++
+		}
+	}
+	return guests
+}
 
-// hasten pins a guest and its child processes to one CPU and raises their priority. The guest's kernel and
+// hasten pins a guest and its child processes to the CPU with the fewest guests, and raises their priority. The guest's kernel and
 // programs alternate at every system call and page fault. Waking another CPU for each switch would dominate
 // their run time, and on a busy machine each switch would queue behind the nodes' threads.
 func hasten(pid int) error {
@@ -301,14 +315,14 @@ func hasten(pid int) error {
 	if err := unix.SchedGetaffinity(0, &allowed); err != nil {
 		return err
 	}
-	guestsPinned++
-	for cpu, skip := 0, guestsPinned%allowed.Count(); one.Count() == 0; cpu++ {
+	var cpus []int
+	for cpu := 0; len(cpus) < allowed.Count(); cpu++ {
 		if allowed.IsSet(cpu) {
-			if skip--; skip < 0 {
-				one.Set(cpu)
-			}
+			cpus = append(cpus, cpu)
 		}
 	}
+	rand.Shuffle(len(cpus), func(i, j int) { cpus[i], cpus[j] = cpus[j], cpus[i] }) // two tests may choose at the same time
+	one.Set(slices.MinFunc(cpus, func(a, b int) int { return guestsOn(a) - guestsOn(b) }))
 	return unix.SchedSetaffinity(pid, &one)
 }
 
