@@ -198,8 +198,9 @@ func attachShutOut(t *testing.T, d *demo, a, b *guest) {
 	d.well("disk", "create", "p-moved", "--size", "16MiB")
 	a.attach(t, "p-moved")
 	a.must(t, "exec 7<>"+device+" && echo stale >&7") // it stays in the page cache
-	d.well("target", "acl", target, "--add", b.name, "--remove", a.name)
-	b.must(t, "petal attach p-moved && echo fresh | dd of="+device+" conv=fsync")
+	b.attach(t, "p-moved --shared")
+	d.well("target", "acl", target, "--remove", a.name)
+	b.must(t, "echo fresh | dd of="+device+" conv=fsync")
 	d.awaitRetrying(target, a.name)
 	if o := d.petal("target", "acl", target, "--add", a.name); o.status != 5 || !strings.Contains(o.stderr, "trying to resume") {
 		t.Fatalf("admitting the first host again: status %d\n%s", o.status, o.stderr)
