@@ -59,8 +59,7 @@ func admitsAll(s *meta.State, t *exports.Target, list []string) bool {
 	if t == nil || len(t.ACL) == 0 {
 		return t != nil
 	}
-	admitted := s.Initiators(t.ACL...)
-	return len(list) > 0 && !slices.ContainsFunc(s.Initiators(list...), func(name string) bool { return !slices.Contains(admitted, name) })
+	return len(list) > 0 && containsAll(s.Initiators(t.ACL...), s.Initiators(list...))
 }
 
 // checkMayJoin is checkNoneResumes for initiators that are added to a group or a host.
