@@ -64,10 +64,10 @@ ci: ## run what CI adds to make test: lint, the race detector, the tests of past
 	@$(RUN) ci
 
 long soak fuzz trial deps: STRICT ?= 1
-long: ## run every test once, in full; a second run continues the first (STRICT=0 tolerates missing tools)
+long: ## run all tests in full but the slowest; a second run continues the first (STRICT=0 tolerates missing tools)
 	@$(RUN) long
 
-soak: $(if $(value ONLY),,long) ## after make long, run the searches, the fuzzers and the mutations for SOAKTIME=1h in all
+soak: $(if $(value ONLY),,long) ## after make long, run the slowest tests, and then the searches, the fuzzers and the mutations for SOAKTIME=1h in all
 	@$(RUN) -soaktime $(SOAKTIME) soak
 
 fuzz: ## run the part of make soak that fuzzes, for SOAKTIME=1h in all
